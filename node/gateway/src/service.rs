@@ -24,35 +24,35 @@ use protocol::{Cause, Draft, Uid, UnixMillis};
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
 
-use crate::addresses::AddressRange;
-use crate::aggregation::{Aggregation, Surroundings, Switched};
-use crate::audit::{Audit, AuditLog, AuditWebhook};
-use crate::backup;
-use crate::counts::{self, Counts};
-use crate::credentials::Credentials;
+use crate::admitting::image_policy::ImagePolicy;
+use crate::admitting::policy::Policy;
+use crate::admitting::webhooks::client::WebhookClient;
+use crate::answers::admin;
+use crate::answers::aggregation::{Aggregation, Surroundings, Switched};
+use crate::answers::proxy::plan::{Destination, ProxyName};
+use crate::answers::proxy::{self, ProxyPlan};
+use crate::answers::read;
+use crate::answers::streams::logs;
+use crate::answers::streams::{self, plan::Plan};
+use crate::answers::unstored::reviews;
+use crate::answers::unstored::usage;
+use crate::answers::unstored::virtual_kind;
+use crate::answers::watch::{self, Now, RecentLines};
+use crate::answers::write::addresses::AddressRange;
+use crate::answers::write::{Circumstances, Writer, parse_body};
 use crate::custom::Custom;
+use crate::custom::versions::Versions;
+use crate::doorway::audit::{Audit, AuditLog, AuditWebhook};
+use crate::doorway::counts::{self, Counts};
+use crate::doorway::credentials::Credentials;
+use crate::doorway::fairness::Fairness;
+use crate::doorway::pretty;
 use crate::doorway::{Doorway, SessionRecord, verb_of};
-use crate::fairness::Fairness;
-use crate::foreign_tokens::ForeignTokens;
-use crate::image_policy::ImagePolicy;
-use crate::issuer::Issuer;
-use crate::logs;
-use crate::policy::Policy;
-use crate::pretty;
-use crate::proxy::plan::{Destination, ProxyName};
-use crate::proxy::{self, ProxyPlan};
-use crate::read;
+use crate::request::path::{Route, Target, legacy_watch, offers, route, verb};
 use crate::request::{ApiRequest, ApiResponse};
-use crate::reviews;
 use crate::rights::Rights;
-use crate::route::{Route, Target, legacy_watch, offers, route, verb};
-use crate::streams::{self, plan::Plan};
-use crate::usage;
-use crate::versions::Versions;
-use crate::virtual_kind;
-use crate::watch::{self, Now, RecentLines};
-use crate::webhooks::client::WebhookClient;
-use crate::write::{Circumstances, Writer, parse_body};
+use crate::tokens::foreign_tokens::ForeignTokens;
+use crate::tokens::issuer::Issuer;
 
 /// How many endpoints of a Service are tried for one proxied request.
 const PROXY_TRIES_MAX: usize = 3;
@@ -482,7 +482,7 @@ impl Api {
             Route::Admin => self.admin(request).await,
             Route::Unknown => Err(Status::no_such_resource()),
             _ if !matches!(request.method.as_str(), "GET" | "HEAD") => Err(Status::method_not_allowed_path()),
-            Route::Backup => backup::give(self.config.admin.as_ref()).await,
+            Route::Backup => admin::give(self.config.admin.as_ref()).await,
             Route::Issuer => Ok(self.issuer.discovery(&self.config.address)),
             Route::IssuerKeys => self.issuer.keys().await,
             other => Box::pin(self.document(request, &other)).await,

@@ -10,9 +10,9 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::Api;
-use crate::accept::{Form, negotiate};
+use crate::request::accept::{Form, negotiate};
+use crate::request::path::Route;
 use crate::request::{ApiRequest, ApiResponse};
-use crate::route::Route;
 
 /// For how long a document may be kept that is asked for by its hash.
 const KEPT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
