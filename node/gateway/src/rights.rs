@@ -19,10 +19,10 @@ use protocol::{Key, Object, Resource, Revision};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::answers::read::{read_status, try_again};
 use crate::request::ApiRequest;
 use crate::request::path::{Route, Target};
 use crate::stored::follow::{Follower, follow};
+use crate::stored::{read_status, try_again};
 
 /// How long a request waits for a node that has just started to have read roles and bindings.
 const LOADING_MAX: Duration = Duration::from_secs(5);

@@ -27,12 +27,12 @@ use crate::admitting::event_rate::EventRate;
 use crate::admitting::image_policy::ImagePolicy;
 use crate::admitting::webhooks::asking::{Asking, Configured};
 use crate::admitting::webhooks::client::WebhookClient;
-use crate::answers::read::{read_status, try_again};
 use crate::custom::Custom;
 use crate::custom::versions::Versions;
 use crate::doorway::audit::Notes;
 use crate::rights::{Rights, resource_request};
 use crate::stored::follow::{Follower, follow};
+use crate::stored::{read_status, try_again};
 
 /// How long a write waits for a node that has just started to have read its policy objects.
 const LOADING_MAX: Duration = Duration::from_secs(5);

@@ -3,6 +3,7 @@
 
 pub(crate) mod admin;
 pub mod aggregation;
+pub(crate) mod documents;
 pub mod proxy;
 pub mod read;
 pub mod streams;

@@ -14,20 +14,42 @@ use api::kinds::Kind;
 use api::status::Status;
 use api::table::{self, IncludeObject};
 use protocol::store::{Change, ListPage, ObjectStore, ReadError, StoreEvent, WatchItem, WatchRequest, WatchStream};
-use protocol::{Key, Object, Revision, UnixMillis};
+use protocol::{Key, Object, Revision};
 
-use crate::answers::read::{Selectors, include_object, list_request, namespace_of, read_status, version_of};
+use crate::answers::read::{Selectors, include_object, list_request, namespace_of, version_of};
+use crate::custom::Custom;
+use crate::custom::versions::Versions;
+pub use crate::request::Now;
 use crate::request::accept::{Form, negotiate};
 use crate::request::options;
 use crate::request::path::Target;
 use crate::request::{ApiRequest, ApiResponse, BodyStream, JSON};
+use crate::stored::read_status;
 
 /// A watch without `timeoutSeconds` ends after this time; clients open another. Kubernetes ends it between 30 and 60
 /// minutes.
 const TIMEOUT_DEFAULT_SECONDS: u64 = 2400;
 
-/// Tells the time, for the ages in tables.
-pub type Now = Arc<dyn Fn() -> UnixMillis + Send + Sync>;
+/// The room of watches.
+pub(crate) struct Watches {
+    pub store: Arc<dyn ObjectStore>,
+    pub versions: Arc<Versions>,
+    pub custom: Arc<Custom>,
+    pub lines: Arc<RecentLines>,
+    pub now: Now,
+}
+
+impl Watches {
+    /// Opens a watch in the version that is asked for. It ends when its kind is no longer defined.
+    pub async fn answer(&self, request: &ApiRequest, target: &Target) -> Result<ApiResponse, Status> {
+        let now = Arc::clone(&self.now);
+        let lines = Arc::clone(&self.lines);
+        let view = self.versions.for_request(target.kind, request);
+        let store = view.as_deref().unwrap_or(self.store.as_ref());
+        let opened = open(store, request, target, now, lines).await?;
+        Ok(self.custom.while_defined(target.kind, opened))
+    }
+}
 
 /// Opens the watch that a request asks for.
 pub async fn open(

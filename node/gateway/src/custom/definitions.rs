@@ -14,8 +14,8 @@ use protocol::{Cause, Draft, Key, Object, Resource, Revision};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use crate::answers::watch::Now;
 use crate::custom::DEFINITIONS;
+use crate::request::Now;
 use crate::stored::follow::{Follower, follow};
 
 /// How often it looks whether the objects of a definition that goes are gone: they may wait for their own finalizers.

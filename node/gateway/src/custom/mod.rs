@@ -18,9 +18,9 @@ use protocol::store::ObjectStore;
 use protocol::{Key, Object, Resource, Revision};
 use tokio::sync::watch;
 
-use crate::answers::read::{read_status, try_again};
 use crate::request::{ApiResponse, ResponseBody};
 use crate::stored::follow::{Follower, follow};
+use crate::stored::{read_status, try_again};
 
 /// The resource of the definitions.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";

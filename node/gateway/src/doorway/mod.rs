@@ -1,12 +1,13 @@
 //! What every request passes before it is served, in this order: who asks (`credentials`), the record of it (`audit`),
-//! as whom it goes on, its turn (`fairness`). And what its answer passes on the way out. What it may is `rights`'
-//! business, once it is in.
+//! as whom it goes on, its turn (`fairness`). And what its answer passes on the way out. `entrance` leads it through, and on to
+//! the route.
 
 pub mod audit;
 pub(crate) mod counts;
 pub mod credentials;
+pub(crate) mod entrance;
 pub mod fairness;
-pub(crate) mod pretty;
+mod pretty;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use protocol::{Uid, UnixMillis};
 use crate::doorway::audit::{Audit, Notes, Receipts, Record};
 use crate::doorway::credentials::Credentials;
 use crate::doorway::fairness::{Fairness, Seat};
-use crate::request::path::{Route, verb};
+use crate::request::path::Route;
+pub use crate::request::path::verb_of;
 use crate::request::{ApiRequest, ApiResponse, ResponseBody};
 use crate::rights::attributes_of;
 
@@ -221,26 +223,6 @@ impl Drop for SessionRecord {
         if let Some(record) = &mut self.0 {
             drop(record.complete(self.1, None));
         }
-    }
-}
-
-/// The verb of a request, as authorization, audit and fairness know it.
-pub fn verb_of(request: &ApiRequest, route: &Route) -> &'static str {
-    match route {
-        Route::Resource(target) => {
-            let watches = request.flag("watch");
-            // A method without a verb is refused by whoever serves.
-            verb(&request.method, target, watches).unwrap_or_default()
-        }
-        _ => match request.method.as_str() {
-            "GET" | "HEAD" => "get",
-            "POST" => "post",
-            "PUT" => "put",
-            "PATCH" => "patch",
-            "DELETE" => "delete",
-            "OPTIONS" => "options",
-            _ => "",
-        },
     }
 }
 

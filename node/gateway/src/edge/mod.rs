@@ -1,8 +1,8 @@
 //! The HTTP edge: actix-web over rustls. It turns an HTTP request into an `ApiRequest`, lets the API serve it on the
 //! process's main runtime, and turns the answer back. It knows nothing of the API.
 
-pub(crate) mod compression;
-pub(crate) mod gathered;
+mod compression;
+mod gathered;
 pub(crate) mod masked;
 
 use std::collections::BTreeMap;
@@ -37,11 +37,11 @@ use protocol::Cause;
 use crate::answers::proxy;
 use crate::answers::streams;
 use crate::doorway::audit::Notes;
+use crate::doorway::entrance::Api;
 use crate::edge::gathered::Gathered;
 use crate::edge::masked::Masked;
 use crate::request::session::{Connection, ConnectionOpen, Patience, Session, SessionCounters, UNREAD_MAX};
 use crate::request::{ApiRequest, ApiResponse, ResponseBody};
-use crate::service::Api;
 
 /// The largest request body, as etcd's and the API server's limit.
 pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;

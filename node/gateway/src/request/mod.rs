@@ -22,9 +22,15 @@ use api::status::Status;
 use protocol::Cause;
 use protocol::store::ReadError;
 
-use crate::answers::read::read_status;
 use crate::doorway::audit::Notes;
 use crate::request::session::Connection;
+use crate::stored::read_status;
+
+/// Tells the time.
+pub type Now = std::sync::Arc<dyn Fn() -> protocol::UnixMillis + Send + Sync>;
+
+/// Draws random bits, for uids and names.
+pub type Random = std::sync::Arc<dyn Fn() -> u128 + Send + Sync>;
 
 /// A request.
 #[derive(Clone, Debug, Default)]

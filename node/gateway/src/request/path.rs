@@ -4,6 +4,8 @@
 use api::custom::CustomKinds;
 use api::kinds::{self, Kind, Subresource};
 
+use super::ApiRequest;
+
 /// A request's target.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Route {
@@ -159,6 +161,32 @@ pub fn verb(method: &str, target: &Target, watch: bool) -> Option<&'static str> 
         ("DELETE", false) => "deletecollection",
         _ => return None,
     })
+}
+
+/// Whether this path is read and written as the whole object, of which it changes a part.
+pub(crate) fn reads_object(below: Option<Subresource>) -> bool {
+    use Subresource::{Approval, EphemeralContainers, Resize, Status};
+    matches!(below, None | Some(Status | Approval | EphemeralContainers | Resize))
+}
+
+/// The verb of a request, as authorization, audit and fairness know it.
+pub fn verb_of(request: &ApiRequest, route: &Route) -> &'static str {
+    match route {
+        Route::Resource(target) => {
+            let watches = request.flag("watch");
+            // A method without a verb is refused by whoever serves.
+            verb(&request.method, target, watches).unwrap_or_default()
+        }
+        _ => match request.method.as_str() {
+            "GET" | "HEAD" => "get",
+            "POST" => "post",
+            "PUT" => "put",
+            "PATCH" => "patch",
+            "DELETE" => "delete",
+            "OPTIONS" => "options",
+            _ => "",
+        },
+    }
 }
 
 #[cfg(test)]

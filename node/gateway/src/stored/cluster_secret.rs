@@ -7,7 +7,7 @@ use protocol::store::{ObjectStore, Precondition, Proposal, ProposeError, Refusal
 use protocol::{Cause, Draft, Key, Revision};
 use serde_json::{Map, Value};
 
-use crate::answers::read::read_status;
+use crate::stored::read_status;
 
 /// The resource. No kind has it.
 const AUTHORITIES: &str = "authorities.internal.actorium.io";

@@ -17,8 +17,8 @@ use protocol::store::ObjectStore;
 use protocol::{Key, Object, UnixMillis};
 use serde_json::Value;
 
-use crate::answers::read::read_status;
 use crate::request::ApiResponse;
+use crate::stored::read_status;
 use crate::tokens::bearers::{Bearers, Believed, read_all};
 use crate::tokens::foreign_tokens::ForeignTokens;
 use crate::tokens::signing_keys::{SigningKey, SigningKeys};

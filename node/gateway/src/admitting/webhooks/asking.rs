@@ -20,9 +20,9 @@ use protocol::store::{ListRequest, ObjectStore};
 use serde_json::Value;
 
 use super::client::{ClientConfig, WebhookClient};
-use crate::answers::read::read_status;
 use crate::custom::Custom;
 use crate::custom::versions::{Versions, conversion_status};
+use crate::stored::read_status;
 
 /// How many questions one write may lead to: more than two rounds of all webhooks that clusters have.
 const QUESTIONS_MAX: usize = 512;

@@ -9,6 +9,9 @@ mod connect;
 mod links;
 mod page;
 pub mod plan;
+mod room;
+
+pub(crate) use room::Proxies;
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Kinds that are stored nowhere: what their answers are made of. Pure; the service decides who is asked.
+//! Kinds that are stored nowhere: what their answers are made of. Pure; the room decides who is asked.
 
 use serde_json::{Value, json};
 

@@ -14,9 +14,10 @@ use protocol::store::{Precondition, Write};
 
 use super::{ATTEMPTS_MAX, Circumstances, Writer, charges, parse_body};
 use crate::admitting::policy::Gate;
-use crate::answers::read::{key_of, one, read_status};
+use crate::answers::read::{key_of, one};
 use crate::request::path::Target;
 use crate::request::{ApiRequest, ApiResponse};
+use crate::stored::read_status;
 
 impl Writer {
     /// PUT of an object or of its status.

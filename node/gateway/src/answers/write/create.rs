@@ -13,10 +13,11 @@ use protocol::{Key, Object, Revision};
 use super::service_addresses::was_taken;
 use super::{ATTEMPTS_MAX, Circumstances, QUOTAS, Writer, charges, namespace_contents, parse_body, propose_status};
 use crate::admitting::policy::Gate;
-use crate::answers::read::{key_of, one, read_status};
+use crate::answers::read::{key_of, one};
 use crate::request::path::Target;
 use crate::request::{ApiRequest, ApiResponse};
 use crate::rights::resource_request;
+use crate::stored::read_status;
 
 /// What came of a new object.
 pub(super) enum Outcome {

@@ -11,10 +11,11 @@ use protocol::store::{ListRequest, Precondition, Write};
 use protocol::{Key, Object};
 
 use super::{ATTEMPTS_MAX, Circumstances, Writer, evicted, parse_body};
-use crate::answers::read::{key_of, list_request, one, page, read_status};
+use crate::answers::read::{key_of, list_request, one, page};
 use crate::answers::write::eviction;
 use crate::request::path::Target;
 use crate::request::{ApiRequest, ApiResponse};
+use crate::stored::read_status;
 
 /// The resource of what evictions are charged to.
 const BUDGETS: &str = "poddisruptionbudgets.policy";

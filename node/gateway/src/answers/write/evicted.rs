@@ -10,7 +10,7 @@ use protocol::{Key, UnixMillis};
 use serde_json::{Value, json};
 
 use super::{Circumstances, Writer};
-use crate::answers::read::read_status;
+use crate::stored::read_status;
 
 impl Writer {
     /// Refuses for a while where the pod's ReplicaSet may have one more pod, which it is asked for.

@@ -13,7 +13,10 @@ mod namespace_contents;
 mod namespace_provision;
 pub mod reservations;
 mod review;
+mod room;
 mod service_addresses;
+
+pub(crate) use room::Writes;
 
 use std::sync::Arc;
 
@@ -29,13 +32,14 @@ use protocol::{Cause, Object, Revision, UnixMillis};
 use serde_json::{Value, json};
 
 use crate::admitting::policy::{Gate, Policy};
-use crate::answers::read::{key_of, read_status, try_again};
+use crate::answers::read::key_of;
 use crate::answers::write::addresses::AddressRange;
 use crate::doorway::audit::Notes;
 use crate::request::ApiRequest;
 use crate::request::options;
 use crate::request::path::Target;
 use crate::rights::Rights;
+use crate::stored::{read_status, try_again};
 
 /// How often a write without a revision of the client's is tried against a newer object.
 const ATTEMPTS_MAX: u32 = 16;

@@ -15,9 +15,9 @@ use protocol::{Cause, Draft, Key, Object, Resource, Revision, Uid, UnixMillis};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use crate::answers::watch::Now;
 use crate::answers::write::addresses::AddressRange;
 use crate::custom::definitions::{KeepError, put};
+use crate::request::Now;
 use crate::stored::follow::{Follower, follow};
 
 const SERVICES: &str = "services";

@@ -12,9 +12,9 @@ use protocol::store::{ListRequest, Precondition, ProposeError, Refusal, Write};
 use serde_json::{Value, json};
 
 use super::{Circumstances, Writer};
-use crate::answers::read::read_status;
 use crate::answers::write::addresses::{PortError, assign_node_ports};
 use crate::answers::write::reservations::{Held, IP_ADDRESSES, NODE_PORTS, address_key, parent, reservation};
+use crate::stored::read_status;
 
 fn is_service(kind: &Kind) -> bool {
     (kind.group, kind.kind) == ("", "Service")

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use protocol::{UnixMillis, document};
 use serde_json::Value;
 
-use crate::answers::watch::Now;
+use crate::request::Now;
 use crate::request::path::Route;
 use crate::request::{ApiRequest, ApiResponse, ResponseBody};
 use crate::rights::attributes_of;

@@ -1,5 +1,10 @@
 //! Gets and lists. A list in its plain form copies the stored bytes; only tables, metadata and YAML parse objects.
 
+mod room;
+
+pub use crate::stored::{read_status, try_again};
+pub(crate) use room::Reads;
+
 use std::sync::Arc;
 
 use base64::Engine;
@@ -87,28 +92,6 @@ pub fn namespace_of(target: &Target) -> Option<Arc<str>> {
     (!target.namespace.is_empty()).then(|| Arc::from(target.namespace.as_str()))
 }
 
-/// How a refused read looks to a client.
-pub fn read_status(error: ReadError) -> Status {
-    match error {
-        ReadError::Compacted { requested, compacted } => Status::too_old_resource_version(requested.0, compacted.0),
-        ReadError::Ahead { requested, current } => {
-            let mut status = Status::timeout(format!("Too large resource version: {requested}, current: {current}"));
-            status.details.causes.push(Cause {
-                field: String::new(),
-                reason: "ResourceVersionTooLarge".into(),
-                message: "Too large resource version".to_owned(),
-            });
-            status.details.retry_after_seconds = 1;
-            status
-        }
-        ReadError::Unavailable { reason } => try_again(format!("the store does not answer: {reason}")),
-        ReadError::Storage { reason } => Status::internal(format!("the store cannot be read: {reason}")),
-        ReadError::Conversion { reason } => crate::custom::versions::conversion_status(reason),
-        ReadError::Forbidden { reason } => Status::forbidden_path(reason),
-        ReadError::Sealed { reason } => Status::internal(reason),
-    }
-}
-
 /// The slices of a Service's endpoints, in the order of their names.
 pub async fn slices_of(store: &dyn ObjectStore, namespace: &str, service: &str) -> Result<Vec<Value>, Status> {
     let label = format!("kubernetes.io/service-name={service}");
@@ -123,13 +106,6 @@ pub async fn slices_of(store: &dyn ObjectStore, namespace: &str, service: &str) 
         .iter()
         .map(|(_, object)| object.value().map_err(Status::internal));
     values.collect()
-}
-
-/// Nothing was done and the same request may succeed in a moment: clients repeat it by themselves.
-pub fn try_again(why: String) -> Status {
-    let mut status = Status::service_unavailable(why);
-    status.details.retry_after_seconds = 1;
-    status
 }
 
 /// The refusal of a list's or a watch's options, as Kubernetes words it.

@@ -1,6 +1,7 @@
 //! What the API says of itself: its health and metrics, its version, and the documents of discovery and OpenAPI, with
 //! the tags by which clients know that what they keep is still true.
 
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use actix_web::http::header::HttpDate;
@@ -9,24 +10,41 @@ use api::status::Status;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::Api;
+use crate::answers::aggregation::Aggregation;
+use crate::custom::Custom;
 use crate::request::accept::{Form, negotiate};
 use crate::request::path::Route;
-use crate::request::{ApiRequest, ApiResponse};
+use crate::request::{ApiRequest, ApiResponse, Now};
+use crate::tokens::issuer::Issuer;
 
 /// For how long a document may be kept that is asked for by its hash.
 const KEPT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-impl Api {
+/// Whether this node can serve, and why not: `/readyz`.
+pub type Readiness = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
+
+/// Who knows what the documents say.
+pub struct Documents {
+    pub custom: Arc<Custom>,
+    pub aggregation: Arc<Aggregation>,
+    pub issuer: Arc<Issuer>,
+    pub version: discovery::BuildVersion,
+    pub address: String,
+    pub readiness: Readiness,
+    pub metrics: Box<dyn Fn() -> String + Send + Sync>,
+    pub now: Now,
+}
+
+impl Documents {
     /// Answers a request that is about no object.
-    pub(super) async fn document(&self, request: &ApiRequest, route: &Route) -> Result<ApiResponse, Status> {
+    pub async fn answer(&self, request: &ApiRequest, route: &Route) -> Result<ApiResponse, Status> {
         let aggregated = negotiate(&request.accept).is_ok_and(|(form, _)| form == Form::AggregatedDiscovery);
         let rows = || self.custom.kinds().with_built_in();
         let found = |document: Option<Value>| document.ok_or_else(Status::no_such_resource);
         let document = match route {
             Route::Health(endpoint) => return self.health(request, endpoint),
-            Route::Metrics => return Ok(ApiResponse::text(200, self.metrics())),
-            Route::Version => discovery::version(&self.config.version),
+            Route::Metrics => return Ok(ApiResponse::text(200, (self.metrics)())),
+            Route::Version => discovery::version(&self.version),
             Route::CoreVersions if aggregated => {
                 return Ok(aggregated_discovery(request, &discovery::aggregated_core(&rows())));
             }
@@ -35,7 +53,7 @@ impl Api {
                 let merged = self.aggregation.merge_discovery(&own).await;
                 return Ok(aggregated_discovery(request, merged.as_ref().unwrap_or(&own)));
             }
-            Route::CoreVersions => discovery::core_versions(&self.config.address),
+            Route::CoreVersions => discovery::core_versions(&self.address),
             Route::Groups => {
                 let mut groups = discovery::groups(&rows());
                 self.aggregation.merge_groups(&mut groups);
@@ -60,7 +78,9 @@ impl Api {
                 };
                 return Ok(tagged(request, &hash(&body), || response));
             }
-            Route::Issuer | Route::IssuerKeys | Route::Admin | Route::Backup | Route::Resource(_) | Route::Unknown => {
+            Route::Issuer => return Ok(self.issuer.discovery(&self.address)),
+            Route::IssuerKeys => return self.issuer.keys().await,
+            Route::Admin | Route::Backup | Route::Resource(_) | Route::Unknown => {
                 return Err(Status::no_such_resource());
             }
         };
@@ -81,7 +101,7 @@ impl Api {
         let document = || api::openapi::v3(&rows, path).unwrap_or_default();
         let mut response = tagged(request, &hash, || ApiResponse::value(200, &document()));
         if !asked.is_empty() {
-            let expires = UNIX_EPOCH + Duration::from_millis((self.config.now)().0) + KEPT_MAX;
+            let expires = UNIX_EPOCH + Duration::from_millis((self.now)().0) + KEPT_MAX;
             let expires = HttpDate::from(expires).to_string();
             response
                 .headers
@@ -90,20 +110,10 @@ impl Api {
         Ok(response)
     }
 
-    fn metrics(&self) -> String {
-        let mut text = (self.config.metrics)();
-        text.push_str(&self.counts.metrics());
-        text.push_str(&self.doorway.fairness.metrics());
-        if let Some(audit) = &self.doorway.audit {
-            text.push_str(&audit.metrics());
-        }
-        text
-    }
-
     /// `/healthz`, `/livez` and `/readyz`, and each of their checks by its name (`/readyz/ping`).
     fn health(&self, request: &ApiRequest, endpoint: &str) -> Result<ApiResponse, Status> {
         // The replicated store has the name by which probes ask for it elsewhere.
-        let checks = [("ping", Ok(())), ("etcd", (self.config.readiness)())];
+        let checks = [("ping", Ok(())), ("etcd", (self.readiness)())];
         let (endpoint, only) = endpoint.split_once('/').unwrap_or((endpoint, ""));
         if only.is_empty() {
             let excluded = request.all("exclude");
