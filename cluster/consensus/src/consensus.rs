@@ -81,6 +81,7 @@ impl Consensus {
             let directory = config.data_dir.clone();
             let lock = lock_directory(&directory)?;
             let (log, replica, snapshots) = open_storage(&config)?;
+            let log = log.behind(snapshots.stored());
             let store_failed = |reason: String| StartError::Store {
                 directory: directory.join("state"),
                 reason,

@@ -19,6 +19,7 @@ use protocol::codec;
 use rocksdb::{
     DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions,
 };
+use tokio::sync::watch;
 
 use crate::types::{Entry, LogId, Step, StorageError, TypeConfig, Vote};
 use crate::wire::{WireEntry, WireLogId, WireVote};
@@ -128,6 +129,8 @@ struct Inner {
 #[derive(Clone)]
 pub struct LogStore {
     inner: Arc<Inner>,
+    /// Up to which index the store is on its disk, where there is one.
+    stored: Option<watch::Receiver<u64>>,
 }
 
 fn entry_key(index: u64) -> [u8; 9] {
@@ -254,7 +257,17 @@ impl LogStore {
                 recent: Mutex::default(),
                 syncs: AtomicU64::new(0),
             }),
+            stored: None,
         })
+    }
+
+    /// The same log, which purges nothing before the store has it on its disk. openraft asks for the purge of what a leader's snapshot covers
+    /// while that is still being installed: a crash in between would leave neither.
+    pub fn behind(self, stored: watch::Receiver<u64>) -> LogStore {
+        LogStore {
+            stored: Some(stored),
+            ..self
+        }
     }
 
     /// The raft id that this log belongs to; notes `raft_id` if it belongs to none.
@@ -426,6 +439,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
+        if let Some(stored) = &mut self.stored
+            && stored.wait_for(|index| *index >= upto.index).await.is_err()
+        {
+            return Err(write_error(LogError::Abandoned("the store has stopped".to_owned())));
+        }
         let mut batch = WriteBatch::default();
         batch.put(
             PURGED_KEY,
@@ -434,14 +452,40 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.delete_range(entry_key(0), entry_key(upto.index + 1));
         self.inner.recent.lock().purge(upto.index);
         let inner = self.inner.clone();
-        // Need not be synced: a purge that is forgotten leaves entries that are purged again.
+        // The new beginning is on the disk before files go, whose removal is synced: else a power loss leaves a hole.
         let purge = move || {
-            inner.db.write(batch).map_err(disk("purging the log"))?;
+            inner.write_synced(batch, "purging the log")?;
             inner
                 .db
                 .delete_file_in_range(entry_key(0), entry_key(upto.index))
                 .map_err(disk("purging the log"))
         };
         blocking(purge).await.map_err(write_error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_purged_before_the_store_has_it_and_the_new_beginning_is_synced() {
+        let directory = tempfile::tempdir().unwrap();
+        let (stored, followed) = watch::channel(3);
+        let mut log = LogStore::open(directory.path()).unwrap().behind(followed);
+        let upto = LogId::new(CommittedLeaderId::new(1, 1), 7);
+        let mut other = log.clone();
+        let mut purging = other.purge(upto).boxed();
+        let early = tokio::time::timeout(std::time::Duration::from_secs(60), &mut purging).await;
+        assert!(early.is_err());
+        assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id, None);
+
+        stored.send_replace(7);
+        purging.await.unwrap();
+        assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id, Some(upto));
+        assert_eq!(log.syncs(), 1);
     }
 }

@@ -12,6 +12,7 @@ use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Storag
 use parking_lot::Mutex;
 use protocol::codec;
 use store::{Backend, BackendError, Replica, RocksBackend};
+use tokio::sync::watch;
 
 use crate::types::{
     Answer, Entry, LogId, Snapshot, SnapshotDirectory, SnapshotMeta, Step, StorageError, StoredMembership, TypeConfig,
@@ -57,6 +58,8 @@ pub struct Snapshots {
     directory: PathBuf,
     number: AtomicU64,
     current: Mutex<Option<(SnapshotMeta, SnapshotDirectory)>>,
+    /// Up to which index the store is on its disk.
+    stored: watch::Sender<u64>,
 }
 
 impl Snapshots {
@@ -70,7 +73,18 @@ impl Snapshots {
             directory,
             number: AtomicU64::new(1),
             current: Mutex::new(None),
+            stored: watch::Sender::new(0),
         })
+    }
+
+    /// Follows up to which index the store is on its disk.
+    pub fn stored(&self) -> watch::Receiver<u64> {
+        self.stored.subscribe()
+    }
+
+    fn note_stored(&self, applied: &Applied) {
+        let index = applied.last.map_or(0, |last| last.index);
+        self.stored.send_modify(|known| *known = index.max(*known));
     }
 
     /// A path that is in use by nobody. It does not exist.
@@ -91,6 +105,7 @@ impl StateMachine {
     /// Takes up the state where the replica has it.
     pub fn open(replica: Arc<StoreReplica>, snapshots: Arc<Snapshots>) -> Result<StateMachine, BackendError> {
         let applied = Applied::decode(replica.backend().position()?)?;
+        snapshots.note_stored(&applied);
         Ok(StateMachine {
             replica,
             snapshots,
@@ -221,6 +236,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 fn make_snapshot(replica: &StoreReplica, snapshots: &Snapshots) -> Result<Snapshot, BackendError> {
     let directory = SnapshotDirectory::new(snapshots.fresh_path());
     let applied = Applied::decode(replica.backend().checkpoint(directory.path())?)?;
+    snapshots.note_stored(&applied);
     let last = applied.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
     let name = directory
         .path()
