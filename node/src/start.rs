@@ -450,6 +450,11 @@ fn metrics(consensus: &Consensus) -> String {
         "Whether this node leads.",
         u64::from(status.is_leader),
     );
+    gauge(
+        "actorium_consensus_disk_is_slow",
+        "Whether syncs of the log have been too slow to lead with lately.",
+        u64::from(consensus.has_slow_disk()),
+    );
     gauge("actorium_consensus_term", "The consensus term.", status.term);
     gauge(
         "actorium_consensus_voters",

@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::barrier::{Barrier, NotCurrent};
+use crate::candidacy;
 use crate::config::{ConsensusConfig, Retention, StartError, Timings};
 use crate::disk::DiskGuard;
 use crate::front::{Front, NotLeader};
@@ -114,9 +115,6 @@ impl Consensus {
             let (alone, had_leader) = recalled.await.unwrap_or_default();
             // When the leader was heard before the restart is not known: it may read by a lease that counts on this vote.
             let vote_promised = !alone && had_leader;
-            if !vote_promised {
-                raft.runtime_config().elect(true);
-            }
             if alone {
                 // Nobody else can lead: there is nothing to wait for.
                 let _ = raft.trigger().elect().await;
@@ -127,16 +125,17 @@ impl Consensus {
             let (barrier, barrier_task) = Barrier::start(raft.clone(), lease.clone());
             let (status_sender, status) = watch::channel(Status::of(&raft.metrics().borrow(), &config.timings, false));
             let promise = Promise::new(election_max, vote_promised, lease);
-            let peer_service = PeerService::new(config.raft_id, raft.clone(), disk.clone(), promise, standing.clone());
+            let peer_service = PeerService::new(
+                config.raft_id,
+                raft.clone(),
+                (disk.clone(), log.pace().clone()),
+                promise,
+                standing.clone(),
+            );
             let peer_service = Arc::new(peer_service);
             let this = (raft_id, config.node.clone());
-            let ask = ask_members(raft.clone(), log.clone(), this, transport, standing.clone());
+            let ask = ask_members(raft.clone(), log.clone(), this, transport.clone(), standing.clone());
             let ask = tokio::spawn(ask);
-            let stand_later = tokio::spawn(stand_when_free(
-                raft.clone(),
-                vote_promised.then_some(election_max),
-                standing.clone(),
-            ));
             let consensus = Arc::new(Consensus {
                 node: config.node,
                 raft_id: config.raft_id,
@@ -154,7 +153,7 @@ impl Consensus {
                 status,
                 stepping_down: AtomicBool::new(false),
                 changing: tokio::sync::Mutex::new(()),
-                tasks: Mutex::new(vec![front_task, barrier_task, ask, stand_later]),
+                tasks: Mutex::new(vec![front_task, barrier_task, ask]),
                 _lock: lock,
             });
             let follow = tokio::spawn(crate::housekeeping::follow_status(
@@ -162,7 +161,9 @@ impl Consensus {
                 status_sender,
             ));
             let keep_house = tokio::spawn(crate::housekeeping::keep_house(Arc::downgrade(&consensus)));
-            consensus.tasks.lock().extend([follow, keep_house]);
+            let owed_for = if vote_promised { election_max } else { Duration::ZERO };
+            let stand = tokio::spawn(candidacy::keep(Arc::downgrade(&consensus), transport, owed_for));
+            consensus.tasks.lock().extend([follow, keep_house, stand]);
             Ok(consensus)
         })
     }
@@ -218,6 +219,11 @@ impl Consensus {
     pub fn is_member(&self) -> bool {
         let status = self.status.borrow();
         status.is_member(&self.node) && !status.removed
+    }
+
+    /// Whether syncs of the log have been too slow to lead with lately.
+    pub fn has_slow_disk(&self) -> bool {
+        self.log.pace().slow_syncs() >= candidacy::SLOW_SYNCS
     }
 
     /// How often the log was synced since the start.
@@ -498,14 +504,6 @@ impl Drop for Consensus {
             task.abort();
         }
     }
-}
-
-/// Lets this node stand for election when it owes its vote to nobody any more.
-async fn stand_when_free(raft: Raft, after: Option<Duration>, standing: Standing) {
-    let Some(after) = after else { return };
-    tokio::time::sleep(after).await;
-    let is_removed = *standing.watch().borrow();
-    raft.runtime_config().elect(!is_removed);
 }
 
 pub(crate) fn open_storage(config: &ConsensusConfig) -> Result<(LogStore, Arc<StoreReplica>, Snapshots), StartError> {

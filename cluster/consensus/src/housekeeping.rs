@@ -71,13 +71,12 @@ fn announce(consensus: &Consensus, before: &Status, now: &Status) {
         tracing::info!(term = now.term, %leader, "another node leads");
     }
     if now.removed != before.removed {
-        // A machine without a vote that stands for election only raises its term.
-        consensus.raft().runtime_config().elect(!now.removed);
-        // Nor does it go on to lead others who were removed with it.
+        // It does not go on to lead others who were removed with it.
         consensus.raft().runtime_config().heartbeat(!now.removed);
         if now.removed {
             tracing::warn!(
-                "the voters went on without this node while it was away, and it has no vote any more; its pods run on, and it                  reaches the store through the others. Nothing needs to be done: it is chosen again when a voter is wanted"
+                "the voters went on without this node while it was away, and it has no vote any more; its pods run on, and it \
+                 reaches the store through the others. Nothing needs to be done: it is chosen again when a voter is wanted"
             );
         } else {
             tracing::info!("this node takes part in consensus again");

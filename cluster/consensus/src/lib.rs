@@ -11,6 +11,7 @@
 
 mod anew;
 mod barrier;
+mod candidacy;
 mod client;
 mod config;
 mod consensus;
@@ -24,6 +25,7 @@ mod lease;
 mod log_store;
 mod membership;
 mod network;
+mod pace;
 mod peer_service;
 mod recall;
 mod sealed;

@@ -21,6 +21,7 @@ use rocksdb::{
 };
 use tokio::sync::watch;
 
+use crate::pace::Pace;
 use crate::types::{Entry, LogId, Step, StorageError, TypeConfig, Vote};
 use crate::wire::{WireEntry, WireLogId, WireVote};
 
@@ -123,6 +124,7 @@ struct Inner {
     db: DB,
     recent: Mutex<Recent>,
     syncs: AtomicU64,
+    pace: Pace,
 }
 
 /// The log. Clones share it.
@@ -256,6 +258,7 @@ impl LogStore {
                 db,
                 recent: Mutex::default(),
                 syncs: AtomicU64::new(0),
+                pace: Pace::default(),
             }),
             stored: None,
         })
@@ -299,6 +302,11 @@ impl LogStore {
                 visit(&step);
             }
         }
+    }
+
+    /// How quick its disk is.
+    pub fn pace(&self) -> &Pace {
+        &self.inner.pace
     }
 
     /// How often it was synced since it was opened.
@@ -395,7 +403,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = WriteBatch::default();
         batch.put(VOTE_KEY, codec::encode(&WireVote::from(*vote)).expect("a vote encodes"));
         let inner = self.inner.clone();
-        blocking(move || inner.write_synced(batch, "saving the vote"))
+        self.pace()
+            .timed(blocking(move || inner.write_synced(batch, "saving the vote")))
             .await
             .map_err(write_error)
     }
@@ -423,7 +432,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let inner = self.inner.clone();
-        let result = blocking(move || inner.append(entries)).await;
+        let result = self.pace().timed(blocking(move || inner.append(entries))).await;
         callback.log_io_completed(result.map_err(io::Error::other));
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Serves what other members ask of this one's raft: appended entries, votes, snapshots. Registered with the mesh for
 //! `Purpose::Consensus`. It refuses what was meant for another raft id, and entries that the disk has no room for.
-#![allow(clippy::disallowed_methods)] // acting code: it notes when the leader was last heard
+#![allow(clippy::disallowed_methods)] // acting code: a promise lasts for a time
 
 use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
@@ -19,6 +19,7 @@ use protocol::{NodeName, codec};
 use crate::disk::DiskGuard;
 use crate::era;
 use crate::lease::Lease;
+use crate::pace::Pace;
 use crate::standing::{Standing, is_removed};
 use crate::types::{Entry, LogId, Raft, Snapshot, SnapshotDirectory, SnapshotMeta, Vote};
 use crate::wire::{PeerAnswer, PeerAsk, PeerRequest, SnapshotFile, WireEntry, WireLogId, WireSnapshotMeta, WireVote};
@@ -38,8 +39,7 @@ pub struct PeerService {
     raft: Raft,
     disk: Arc<DiskGuard>,
     receiving: Mutex<Receptions>,
-    /// When a leader was last heard.
-    last_heard: Mutex<Instant>,
+    pace: Pace,
     promise: Promise,
     standing_instead: Arc<AtomicBool>,
     standing: Standing,
@@ -104,13 +104,19 @@ fn raft_error(error: impl std::fmt::Display) -> Refused {
 }
 
 impl PeerService {
-    pub fn new(raft_id: u64, raft: Raft, disk: Arc<DiskGuard>, promise: Promise, standing: Standing) -> PeerService {
+    pub fn new(
+        raft_id: u64,
+        raft: Raft,
+        (disk, pace): (Arc<DiskGuard>, Pace),
+        promise: Promise,
+        standing: Standing,
+    ) -> PeerService {
         PeerService {
             raft_id,
             raft,
             disk,
             receiving: Mutex::default(),
-            last_heard: Mutex::new(Instant::now()),
+            pace,
             promise,
             standing_instead: Arc::default(),
             standing,
@@ -148,6 +154,9 @@ impl PeerService {
                 bytes,
             } => self.part(transfer, file, offset, &bytes.0),
             PeerAsk::SnapshotEnd { transfer } => self.end(transfer).await,
+            PeerAsk::Pace => Ok(PeerAnswer::Pace {
+                slow_syncs: self.pace.slow_syncs(),
+            }),
         }
     }
 
@@ -158,6 +167,10 @@ impl PeerService {
         committed: Option<WireLogId>,
         entries: Vec<WireEntry>,
     ) -> Result<PeerAnswer, Refused> {
+        // Before the disk is waited for, which may take longer than the leader waits for the answer.
+        if Vote::from(vote) >= self.raft.metrics().borrow().vote {
+            self.standing.heard_leader();
+        }
         if !entries.is_empty() {
             // A write that fails stops raft; a refusal only makes the leader try again later.
             self.disk
@@ -172,7 +185,6 @@ impl PeerService {
         };
         let response = self.raft.append_entries(request).await.map_err(raft_error)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            *self.last_heard.lock() = Instant::now();
             self.standing.set_removed(false);
         }
         Ok(response.into())
@@ -203,8 +215,8 @@ impl PeerService {
         let response = self.raft.vote(VoteRequest::new(vote.into(), last)).await;
         self.promise.lease.revoke();
         let response = response.map_err(raft_error)?;
-        let leader_is_silent = self.last_heard.lock().elapsed() > self.promise.length;
-        if !response.vote_granted && response.last_log_id > last && leader_is_silent {
+        let leader_is_silent = self.standing.leaderless_for() > self.promise.length;
+        if !response.vote_granted && response.last_log_id > last && leader_is_silent && self.pace.slow_syncs() == 0 {
             self.stand_instead();
         }
         Ok(response.into())

@@ -5,16 +5,18 @@
 //! What a leader sends it makes it a member again.
 //!
 //! The rule is pure; `Standing` keeps the answer. `peer_service`, `network` and `consensus` call it.
+#![allow(clippy::disallowed_methods)] // acting code: it notes when a leader was heard
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::RaftLogStorage;
+use parking_lot::Mutex;
 use protocol::transport::{Purpose, Transport};
 use protocol::{NodeName, codec};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::log_store::LogStore;
 use crate::types::{LogId, Raft};
@@ -38,13 +40,26 @@ pub fn is_removed(agreed_at: Option<LogId>, is_listed: bool, last: Option<LogId>
 #[derive(Clone)]
 pub struct Standing {
     removed: watch::Sender<bool>,
+    /// When a leader was last heard.
+    heard: Arc<Mutex<Instant>>,
 }
 
 impl Standing {
     pub fn new() -> Standing {
         Standing {
             removed: watch::Sender::new(false),
+            heard: Arc::new(Mutex::new(Instant::now())),
         }
+    }
+
+    /// Notes that somebody leads.
+    pub fn heard_leader(&self) {
+        *self.heard.lock() = Instant::now();
+    }
+
+    /// For how long no leader was heard.
+    pub fn leaderless_for(&self) -> Duration {
+        self.heard.lock().elapsed()
     }
 
     /// Notes that this node was removed, or that a leader counts it among the members.
@@ -86,7 +101,12 @@ pub async fn ask_members(
             };
             ask_one(transport.clone(), id, name, ask)
         });
-        let answers: Vec<bool> = futures::future::join_all(answers).await.into_iter().flatten().collect();
+        let removal = |answer| match answer? {
+            PeerAnswer::Standing { removed } => Some(removed),
+            _ => None,
+        };
+        let answers = futures::future::join_all(answers).await;
+        let answers: Vec<bool> = answers.into_iter().filter_map(removal).collect();
         // One that knows of the removal is enough: it was agreed. The others may lag behind.
         if answers.contains(&true) {
             standing.set_removed(true);
@@ -98,15 +118,12 @@ pub async fn ask_members(
     }
 }
 
-/// Whether a member says that this node was removed; `None` if it says nothing.
-async fn ask_one(transport: Arc<dyn Transport>, id: u64, name: NodeName, ask: PeerAsk) -> Option<bool> {
+/// What a member answers in a moment.
+pub async fn ask_one(transport: Arc<dyn Transport>, id: u64, name: NodeName, ask: PeerAsk) -> Option<PeerAnswer> {
     let request = Bytes::from(codec::encode(&PeerRequest { to: id, ask }).ok()?);
     let call = transport.call(&name, Purpose::Consensus, request, ASK_DEADLINE);
     let answer = timeout(ASK_DEADLINE, call).await.ok()?.ok()?;
-    match codec::decode(&answer).ok()? {
-        PeerAnswer::Standing { removed } => Some(removed),
-        _ => None,
-    }
+    codec::decode(&answer).ok()
 }
 
 #[cfg(test)]

@@ -234,6 +234,8 @@ pub enum PeerAsk {
     SnapshotEnd {
         transfer: u64,
     },
+    /// How quick the receiver's disk is.
+    Pace,
 }
 
 /// What is answered.
@@ -261,6 +263,9 @@ pub enum PeerAnswer {
     },
     /// The receiver cannot: its disk is full, its raft stopped, it has another raft id.
     Failed(String),
+    Pace {
+        slow_syncs: u32,
+    },
 }
 
 impl From<AppendEntriesResponse<u64>> for PeerAnswer {
