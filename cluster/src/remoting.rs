@@ -35,7 +35,7 @@ use ractor_cluster::{
 };
 use tokio::sync::{Semaphore, watch};
 
-use crate::identity::{CertificateFacts, IdentityError, NodeIdentity, fingerprint};
+use crate::identity::{IdentityError, NodeIdentity, succession};
 use crate::mesh::{Mesh, RawService, RawStream, tls};
 
 /// What answers envelopes from other nodes: the sender's name and its bytes, to the answer's bytes.
@@ -190,9 +190,8 @@ impl Remoting {
     ) -> BoxFuture<'a, Result<Remoting, RemotingError>> {
         Box::pin(async move {
             let failed = |error: ractor::SpawnErr| RemotingError::Start(error.to_string());
-            let authority = CertificateFacts::from_pem(&identity.authority_pem)?;
             // The mesh and the listener have verified the peer's certificate; the cookie tells clusters apart.
-            let cookie = hex::encode(fingerprint(&rustls::pki_types::CertificateDer::from(authority.der)));
+            let cookie = succession::cluster_id(&identity.authority_pem)?;
             let acceptor = tls::loopback_acceptor(identity)?;
             let server = NodeServer::new(
                 0,

@@ -293,6 +293,20 @@ impl Kubeconfig {
         }
     }
 
+    /// The CAs that `admin` wrote for this cluster, PEM.
+    pub fn authority(&self, cluster: &str) -> Option<String> {
+        let entry = self.clusters.iter().find(|entry| entry.name == cluster)?;
+        let data = entry.cluster.certificate_authority_data.as_ref()?;
+        String::from_utf8(STANDARD.decode(data).ok()?).ok()
+    }
+
+    /// Puts others in their place.
+    pub fn renew_authority(&mut self, cluster: &str, ca_pem: &str) {
+        for entry in self.clusters.iter_mut().filter(|entry| entry.name == cluster) {
+            entry.cluster.certificate_authority_data = Some(STANDARD.encode(ca_pem));
+        }
+    }
+
     /// Parses a file's text; `path` is for the messages. An empty text is an empty file, as kubectl has it.
     pub fn parse(path: &Path, text: &str) -> Result<Kubeconfig, KubeconfigError> {
         if text.trim().is_empty() {

@@ -10,6 +10,7 @@ use api::write::WriteContext;
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use cluster::identity::succession::Succession;
 use cluster::identity::{AuthorityMaterial, CertificateFacts, ClusterAuthority, Role};
 use cluster::join::{
     JoinAuthority, JoinGrant, JoinRefusal, JoinRequest, TokenRecord, check_addresses, check_name, check_return,
@@ -54,37 +55,50 @@ pub fn authority_key() -> Key {
 
 /// Puts the CA of a new cluster into the store. A second time is no error.
 pub async fn store_authority(store: &dyn ObjectStore, material: &AuthorityMaterial) -> Result<(), AdmissionError> {
-    let object = json!({
-        "apiVersion": "internal.actorium.io/v1", "kind": "Authority",
-        "metadata": {"name": "cluster", "uid": Uid::from_bits(random())},
-        "authority": material,
-    });
-    let draft = Draft::encode(&object, Vec::new()).map_err(malformed)?;
-    let write = Write::Put {
-        key: authority_key(),
-        precondition: Precondition::Absent,
-        draft,
+    let first = Succession {
+        authority: material.clone(),
+        successor: None,
     };
+    let write = authority_write(&first, &Uid::from_bits(random()), Precondition::Absent)?;
     match store.propose(Proposal::one(Cause::default(), write)).await {
         Ok(_) | Err(ProposeError::Refused(Refusal::AlreadyExists { .. })) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
+/// The write by which the store has the CA so.
+pub(crate) fn authority_write(
+    succession: &Succession,
+    uid: &Uid,
+    precondition: Precondition,
+) -> Result<Write, AdmissionError> {
+    let mut object = json!(succession);
+    object["apiVersion"] = "internal.actorium.io/v1".into();
+    object["kind"] = "Authority".into();
+    object["metadata"] = json!({"name": "cluster", "uid": uid});
+    let draft = Draft::encode(&object, Vec::new()).map_err(malformed)?;
+    Ok(Write::Put {
+        key: authority_key(),
+        precondition,
+        draft,
+    })
+}
+
+/// The object that keeps the CA.
+pub(crate) async fn stored_authority(store: &dyn ObjectStore) -> Result<Arc<Object>, AdmissionError> {
+    let stored = store.read(&authority_key()).await?;
+    stored.ok_or_else(|| malformed("the CA is missing"))
+}
+
 /// The CA, ready to issue.
 pub async fn authority(store: &dyn ObjectStore) -> Result<ClusterAuthority, AdmissionError> {
-    let stored = store
-        .read(&authority_key())
-        .await?
-        .ok_or_else(|| malformed("the CA is missing"))?;
-    authority_of(&stored)
+    authority_of(&*stored_authority(store).await?)
 }
 
 /// The CA of the object that keeps it.
 pub fn authority_of(stored: &Object) -> Result<ClusterAuthority, AdmissionError> {
-    let value = stored.value().map_err(malformed)?;
-    let material: AuthorityMaterial = serde_json::from_value(value["authority"].clone()).map_err(malformed)?;
-    ClusterAuthority::load(&material).map_err(malformed)
+    let kept: Succession = stored.parse().map_err(malformed)?;
+    ClusterAuthority::load(&kept.authority).map_err(malformed)
 }
 
 /// The Secret that keeps a token: kubeadm's shape, with the secret's hash instead of the secret.

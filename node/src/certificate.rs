@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use cluster::identity::NodeIdentity;
 use parking_lot::RwLock;
-use rustls::ServerConfig;
+use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::ring;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
+use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 
 use crate::start::StartFailure;
 
@@ -17,7 +20,18 @@ fn failed(error: impl std::fmt::Display) -> StartFailure {
 
 /// The present one.
 #[derive(Debug)]
-pub struct ShownCertificate(RwLock<Arc<CertifiedKey>>);
+pub struct ShownCertificate {
+    own: RwLock<Arc<CertifiedKey>>,
+    /// Judges clients by the CAs that are believed at present.
+    clients: RwLock<Arc<dyn ClientCertVerifier>>,
+}
+
+fn verifier(identity: &NodeIdentity) -> Result<Arc<dyn ClientCertVerifier>, StartFailure> {
+    let provider = Arc::new(ring::default_provider());
+    WebPkiClientVerifier::builder_with_provider(identity.roots()?, provider)
+        .build()
+        .map_err(failed)
+}
 
 fn certified(identity: &NodeIdentity) -> Result<Arc<CertifiedKey>, StartFailure> {
     let key = ring::default_provider().key_provider.load_private_key(identity.key()?);
@@ -30,15 +44,19 @@ impl ShownCertificate {
     /// # Errors
     /// Its key cannot be used.
     pub fn new(identity: &NodeIdentity) -> Result<Arc<ShownCertificate>, StartFailure> {
-        Ok(Arc::new(ShownCertificate(RwLock::new(certified(identity)?))))
+        Ok(Arc::new(ShownCertificate {
+            own: RwLock::new(certified(identity)?),
+            clients: RwLock::new(verifier(identity)?),
+        }))
     }
 
-    /// Shows that of a renewed identity to all who connect from now on.
+    /// Shows that of a renewed identity to all who connect from now on, and believes its CAs.
     ///
     /// # Errors
     /// Its key cannot be used; the earlier one is shown on.
     pub fn renew(&self, identity: &NodeIdentity) -> Result<(), StartFailure> {
-        *self.0.write() = certified(identity)?;
+        *self.own.write() = certified(identity)?;
+        *self.clients.write() = verifier(identity)?;
         Ok(())
     }
 
@@ -47,20 +65,71 @@ impl ShownCertificate {
     /// # Errors
     /// The CA's certificate cannot be used.
     pub fn server(self: &Arc<Self>, identity: &NodeIdentity) -> Result<ServerConfig, StartFailure> {
-        let verifier = WebPkiClientVerifier::builder(identity.roots()?)
-            .allow_unauthenticated()
-            .build()
-            .map_err(failed)?;
-        let shown = Arc::clone(self) as Arc<dyn ResolvesServerCert>;
-        Ok(ServerConfig::builder()
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(shown))
+        let clients = Clients {
+            shown: Arc::clone(self),
+            first: verifier(identity)?,
+        };
+        let mut server = ServerConfig::builder()
+            .with_client_cert_verifier(Arc::new(clients))
+            .with_cert_resolver(Arc::clone(self) as _);
+        // Each connection shows its certificate anew: a resumed one would outlive the CA that vouched for it.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok(server)
+    }
+}
+
+/// Judges the certificates of clients that have one.
+#[derive(Debug)]
+struct Clients {
+    shown: Arc<ShownCertificate>,
+    /// For what is the same with every CA of a cluster: its name, and how signatures are verified.
+    first: Arc<dyn ClientCertVerifier>,
+}
+
+impl ClientCertVerifier for Clients {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.first.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.shown.clients.read().verify_client_cert(certificate, others, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.first.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.first.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.first.supported_verify_schemes()
     }
 }
 
 impl ResolvesServerCert for ShownCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.read()))
+        Some(Arc::clone(&self.own.read()))
     }
 }
 

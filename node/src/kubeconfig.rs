@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::identity::succession::signer;
 use cluster::identity::{ADMINISTRATOR_USER, CertificateFacts, ClusterAuthority, Issued};
 use config::{Kubeconfig, NodeConfiguration};
 use protocol::UnixMillis;
@@ -53,6 +54,29 @@ pub async fn keep(store: Arc<dyn ObjectStore>, config: NodeConfiguration) {
         }
         let wait_ms = certificate(&config).map_or(3_600_000, |facts| facts.next_look_ms(now()));
         tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+    }
+}
+
+/// Has a file that this program wrote believe these CAs, with a certificate of the one that signs.
+///
+/// # Errors
+///
+/// The CA cannot be read, or the file cannot be written.
+pub async fn follow(store: &dyn ObjectStore, config: &NodeConfiguration, believed: &str) -> Result<(), String> {
+    // Who has no valid certificate of this cluster is not given one.
+    let Some(facts) = certificate(config).filter(|facts| facts.is_signed_by(believed).unwrap_or(false)) else {
+        return Ok(());
+    };
+    let mut file = Kubeconfig::load(&config.kubeconfig).map_err(|error| error.to_string())?;
+    // People may have put the CA of a proxy there.
+    let is_outdated = |known: String| known != believed && facts.is_signed_by(&known).unwrap_or(false);
+    if file.authority(CLUSTER).is_some_and(is_outdated) {
+        file.renew_authority(CLUSTER, believed);
+        file.save(&config.kubeconfig).map_err(|error| error.to_string())?;
+    }
+    match facts.is_signed_by(signer(believed)) {
+        Ok(true) => Ok(()),
+        _ => issue(store, config, now()).await,
     }
 }
 

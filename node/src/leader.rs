@@ -7,6 +7,7 @@ mod encryption;
 mod keeping;
 pub mod machines;
 mod scaling;
+mod succession;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -80,12 +81,19 @@ impl Leadership {
         let mut keepers = JoinSet::new();
         let mut tick = tokio::time::interval(AUTOPILOT_PERIOD);
         let mut failures = 0;
+        let mut cluster_ca = String::new();
         loop {
+            // Actors publish the CA that they were started with.
+            if std::mem::replace(&mut cluster_ca, self.api.cluster_ca().pem()) != cluster_ca
+                && let Some(running) = control.take()
+            {
+                running.stop().await;
+            }
             let leads = status.borrow_and_update().is_leader;
             match (leads, control.take()) {
                 (true, Some(running)) if !running.has_ended() => control = Some(running),
                 (true, _) => {
-                    control = self.start().await;
+                    control = self.start(&cluster_ca).await;
                     failures = if control.is_some() { 0 } else { failures + 1 };
                 }
                 (false, Some(running)) => {
@@ -135,6 +143,15 @@ impl Leadership {
             issuer: self.api.issuer(),
         });
         keepers.spawn(keeping::keep("encryption keys", move || Arc::clone(&custody).keep()));
+        let authority = Arc::new(succession::Keeper {
+            store: Arc::clone(&self.store),
+            membership: self.membership.clone(),
+            mesh: self.mesh.clone(),
+            registry: self.registry.clone(),
+        });
+        keepers.spawn(keeping::keep("certificate authority", move || {
+            Arc::clone(&authority).keep()
+        }));
         match AddressRange::parse(&self.config.service_cidr) {
             Ok(range) => {
                 let store = Arc::clone(&self.store);
@@ -146,7 +163,7 @@ impl Leadership {
         }
     }
 
-    async fn start(&self) -> Option<ControlPlane> {
+    async fn start(&self, cluster_ca: &str) -> Option<ControlPlane> {
         tracing::info!(
             term = self.consensus.status().term,
             "this node leads; its control plane starts"
@@ -161,7 +178,10 @@ impl Leadership {
             ask_for,
         });
         let started = ControlPlane::start(
-            self.config.clone(),
+            ControlPlaneConfig {
+                cluster_ca: Some(cluster_ca.to_owned()),
+                ..self.config.clone()
+            },
             Arc::clone(&self.store),
             membership,
             Arc::new(SystemClock),

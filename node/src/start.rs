@@ -46,7 +46,7 @@ use crate::leader::{Leadership, backups, machines};
 use crate::leaderless::ask_who_leads;
 use crate::machine;
 use crate::pods::{self, Surroundings};
-use crate::renewal::keep_certificate;
+use crate::renewal::Renewal;
 use crate::signer::ClusterSigner;
 pub use crate::start_failure::StartFailure;
 use crate::store_keys::StoreKeys;
@@ -228,15 +228,17 @@ pub fn start(config: NodeConfiguration) -> BoxFuture<'static, Result<Node, Start
             Err(error) => tracing::error!(%error, "the shell reaches no other node's actors from here"),
         }
         tokio::spawn(tell_voteless(Arc::clone(&consensus), membership.clone()));
-        tokio::spawn(announce_ready(store, config.clone(), begun, unready));
+        tokio::spawn(announce_ready(Arc::clone(&store), config.clone(), begun, unready));
         let (own, for_renewal) = (config.name.clone(), Arc::clone(&consensus));
         let issuer = move || Some(for_renewal.status().leader.unwrap_or_else(|| own.clone()));
-        tokio::spawn(keep_certificate(
-            (mesh.clone(), certificate),
-            settled.identity,
+        let renewal = Renewal {
+            mesh: mesh.clone(),
+            shown: certificate,
             config,
-            issuer,
-        ));
+            issuer: Box::new(issuer),
+            served: Some((api.cluster_ca().clone(), store)),
+        };
+        tokio::spawn(renewal.keep(settled.identity));
         let served = Some(Served { consensus, edge, api });
         Ok(Node {
             mesh,
@@ -509,7 +511,6 @@ fn control_plane_config(
     control.node.default_toleration_seconds = u64::from(config.unreachable_toleration_seconds);
     control.node.restart_grace_seconds = u64::from(config.node_restart_grace_seconds);
     control.admission = Some(admission);
-    control.cluster_ca = Some(settled.identity.authority_pem.clone());
     control.signer = Some(signer);
     control.reviewer = Some(reviewer);
     control.provider = machines::provider(config, store);

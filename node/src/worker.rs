@@ -28,7 +28,7 @@ use crate::certificate::ShownCertificate;
 use crate::identity::Settled;
 use crate::leaderless::ask_who_leads;
 use crate::pods::{self, Surroundings};
-use crate::renewal::keep_certificate;
+use crate::renewal::Renewal;
 use crate::servers::{AskingGuard, ServerApi, candidates};
 use crate::start::{Node, StartFailure, announce_ready, api_bind, start_membership};
 
@@ -79,12 +79,14 @@ pub fn start(
         }
         tokio::spawn(announce_ready(store, config.clone(), begun, unready));
         let issuer = move || servers().into_iter().next();
-        tokio::spawn(keep_certificate(
-            (mesh.clone(), certificate),
-            settled.identity,
+        let renewal = Renewal {
+            mesh: mesh.clone(),
+            shown: certificate,
             config,
-            issuer,
-        ));
+            issuer: Box::new(issuer),
+            served: None,
+        };
+        tokio::spawn(renewal.keep(settled.identity));
         Ok(Node {
             mesh,
             membership,

@@ -41,6 +41,8 @@ pub enum Purpose {
     Backup,
     /// The keys by which servers encrypt what they store.
     Keys,
+    /// The CAs that a member is to believe, when one follows another.
+    Trust,
 }
 
 /// Why a peer did not answer.

@@ -1,5 +1,6 @@
 //! No certificate runs out. Those of a node, of its API and in the administrator's kubeconfig are renewed while the processes run, and
 //! a node comes back that was off for longer than its own was valid. Here they live for half a minute instead of a year.
+//! The CA itself is replaced while the cluster runs.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -117,4 +118,73 @@ fn certificates_outlive_themselves_while_nodes_run_and_while_they_are_off() {
     assert!(kubectl.run("exec sleeper -- echo here").contains("here"));
     let said = cluster.log(SERVER);
     assert!(said.contains("it has issued itself a new one"), "{said}");
+}
+
+#[test]
+fn the_ca_is_replaced_while_the_cluster_runs() {
+    const AUTHORITY: &str = "/cluster/certificates/authority";
+    const OTHER: usize = 2;
+    let mut cluster = Cluster::start(54, 1);
+    let worker = |cluster: &Cluster| {
+        let (done, token) = cluster.actorium(SERVER, &["token", "create", "--role", "worker"]);
+        assert!(done, "{token}");
+        NodeOptions {
+            token: Some(token.trim().to_owned()),
+            ..NodeOptions::default()
+        }
+    };
+    cluster.add(worker(&cluster));
+    cluster.add(NodeOptions::default());
+    cluster.import_images(WORKER);
+    let kubectl = cluster.kubectl(SERVER);
+    kubectl.apply(&POD.replace("WORKER", &cluster.nodes[WORKER].name));
+    kubectl.run("wait --for=condition=Ready pod/sleeper");
+    let old = cluster.directory().join("old-kubeconfig");
+    std::fs::copy(cluster.kubeconfig(SERVER), &old).unwrap();
+    let old = tests::Kubectl::new(&old);
+    let ca_of = |cluster: &Cluster, index: usize| {
+        std::fs::read_to_string(cluster.nodes[index].data_dir.join("pki/ca.crt")).unwrap()
+    };
+    let first = ca_of(&cluster, SERVER);
+    let tell = |cluster: &Cluster, step: &str, expected: &str| {
+        wait_for(step, PERIOD, || {
+            let (_, said) = cluster.actorium(SERVER, &["shell", "-c", &format!("tell {AUTHORITY} {step}")]);
+            said.contains(expected).then_some(()).ok_or(said)
+        });
+    };
+
+    tell(&cluster, "forget", "the next step is `prepare`");
+    cluster.kill_node(WORKER);
+    tell(&cluster, "prepare", "a new CA is believed");
+    tell(
+        &cluster,
+        "switch",
+        &format!("{} has not followed", cluster.nodes[WORKER].name),
+    );
+    old.run("get nodes");
+    cluster.restart_node(WORKER);
+    tell(&cluster, "switch", "the new CA signs");
+    old.run("--insecure-skip-tls-verify get nodes");
+    tell(&cluster, "forget", "believed no more");
+
+    wait_for("nodes and pods know the new CA alone", PERIOD, || {
+        let in_pod = kubectl.output("exec sleeper -- cat /var/run/secrets/kubernetes.io/serviceaccount/ca.crt");
+        let in_pod = String::from_utf8_lossy(&in_pod.stdout).into_owned();
+        let all_agree = (0..3).all(|index| ca_of(&cluster, index) == in_pod);
+        (all_agree && !in_pod.contains(&first)).then_some(()).ok_or(in_pod)
+    });
+    old.refused("--insecure-skip-tls-verify get nodes");
+    assert_eq!(
+        kubectl.get("pod sleeper")["status"]["containerStatuses"][0]["restartCount"],
+        0
+    );
+
+    // A process that never knew the old CA is one of the cluster, and so is a new machine.
+    cluster.kill_node(OTHER);
+    cluster.restart_node(OTHER);
+    wait_for("the shell reaches the leader from there", PERIOD, || {
+        let (done, said) = cluster.actorium(OTHER, &["shell", "-c", &format!("ask {AUTHORITY} state")]);
+        (done && said.contains("prepare")).then_some(()).ok_or(said)
+    });
+    cluster.add(worker(&cluster));
 }

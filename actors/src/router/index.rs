@@ -328,6 +328,10 @@ impl Index {
         let mut slots = BTreeSet::from(about_all_nodes().map(Slot::own));
         for (key, entry) in self.entries.iter() {
             self.wake_own(key, &entry.header, &mut slots);
+            // The cluster's CA may be another than the one that it shows.
+            if key.resource.as_str() == NAMESPACES {
+                slots.insert(Slot::own(key.clone()));
+            }
             // A Service may have ended while nobody looked.
             if key.resource.as_str() == ENDPOINTS && !self.entries.contains(&in_place_of(key, SERVICES)) {
                 slots.insert(Slot::own(key.clone()));

@@ -30,7 +30,7 @@ const CLOCK_SKEW: Duration = Duration::minutes(10);
 /// The CA as it is kept in the replicated store. Its `Debug` form leaves the key out.
 #[derive(Clone, PartialEq, Eq, Encode, Decode, serde::Serialize, serde::Deserialize)]
 pub struct AuthorityMaterial {
-    /// The CA's certificate, PEM.
+    /// The CA's certificate, PEM; with another one behind it during a `succession`.
     pub certificate_pem: String,
     /// Its key, PKCS#8 PEM.
     pub key_pem: String,
@@ -187,7 +187,7 @@ impl ClusterAuthority {
         ClusterAuthority { validity, ..self }
     }
 
-    /// The CA's certificate, PEM.
+    /// The CA's certificate, PEM; with another one behind it during a `succession`.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }

@@ -112,13 +112,21 @@ impl CertificateFacts {
             })
     }
 
-    /// Whether this CA signed it. Does not look at validity or usage.
+    /// Whether one of these CAs signed it. Does not look at validity or usage.
     pub fn is_signed_by(&self, authority_pem: &str) -> Result<bool, IdentityError> {
-        let authority = CertificateFacts::from_pem(authority_pem)?;
-        let parse = |der| X509Certificate::from_der(der).map_err(|error| malformed(error.to_string()));
-        let (_, authority) = parse(&authority.der)?;
-        let (_, certificate) = parse(&self.der)?;
-        Ok(certificate.verify_signature(Some(authority.public_key())).is_ok())
+        Ok(self.issuer_among(authority_pem)?.is_some())
+    }
+
+    /// The one of these CAs that signed it.
+    pub fn issuer_among(&self, authority_pem: &str) -> Result<Option<CertificateDer<'static>>, IdentityError> {
+        let (_, certificate) = X509Certificate::from_der(&self.der).map_err(|error| malformed(error.to_string()))?;
+        for der in super::succession::believed(authority_pem)? {
+            let (_, authority) = X509Certificate::from_der(&der).map_err(|error| malformed(error.to_string()))?;
+            if certificate.verify_signature(Some(authority.public_key())).is_ok() {
+                return Ok(Some(der.clone()));
+            }
+        }
+        Ok(None)
     }
 
     /// Whether it is due for renewal.

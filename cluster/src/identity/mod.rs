@@ -12,6 +12,7 @@ mod node;
 mod role;
 mod server;
 mod service_account;
+pub mod succession;
 
 pub use authority::{AuthorityMaterial, CertificateOrder, ClusterAuthority, Issued, RequestedNames, read_request};
 pub use certificate::{CertificateFacts, fingerprint, renewal_due};

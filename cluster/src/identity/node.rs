@@ -122,19 +122,15 @@ impl NodeIdentity {
         })
     }
 
-    /// The CA as rustls' only root.
+    /// The CAs that are believed, as rustls' only roots.
     pub fn roots(&self) -> Result<Arc<RootCertStore>, IdentityError> {
         let mut roots = RootCertStore::empty();
-        let authority = CertificateDer::from_pem_slice(self.authority_pem.as_bytes()).map_err(|error| {
-            IdentityError::Malformed {
-                what: "the CA's certificate".to_owned(),
-                reason: error.to_string(),
-            }
-        })?;
-        roots.add(authority).map_err(|source| IdentityError::Tls {
-            node: self.name.to_string(),
-            source,
-        })?;
+        for authority in super::succession::believed(&self.authority_pem)? {
+            roots.add(authority).map_err(|source| IdentityError::Tls {
+                node: self.name.to_string(),
+                source,
+            })?;
+        }
         Ok(Arc::new(roots))
     }
 }

@@ -78,7 +78,7 @@ pub enum FrameError {
 }
 
 /// Every purpose with its number on the wire. Numbers are never used again.
-const PURPOSES: [(Purpose, u8); 13] = [
+const PURPOSES: [(Purpose, u8); 14] = [
     (Purpose::Join, 1),
     (Purpose::Consensus, 2),
     (Purpose::Store, 3),
@@ -92,6 +92,7 @@ const PURPOSES: [(Purpose, u8); 13] = [
     (Purpose::Actors, 11),
     (Purpose::Backup, 12),
     (Purpose::Keys, 13),
+    (Purpose::Trust, 14),
 ];
 
 impl StreamHeader {

@@ -17,7 +17,7 @@ pub enum Passage {
 }
 
 /// By purpose: how a worker is served that asks for it, and whether a worker may be asked for it.
-const TABLE: [(Purpose, Passage, bool); 13] = [
+const TABLE: [(Purpose, Passage, bool); 14] = [
     // A renewal of its own certificate. Workers admit nobody: they would see the secrets of join tokens.
     (Purpose::Join, Passage::Judged, false),
     // The log holds everything.
@@ -37,6 +37,8 @@ const TABLE: [(Purpose, Passage, bool); 13] = [
     (Purpose::Layers, Passage::Open, true),
     // What they open is every Secret.
     (Purpose::Keys, Passage::Closed, false),
+    // Whoever names the CA is believed in everything.
+    (Purpose::Trust, Passage::Closed, true),
 ];
 
 fn row(purpose: Purpose) -> (Passage, bool) {
@@ -78,6 +80,7 @@ mod tests {
             (Purpose::Actors, Closed, true),
             (Purpose::Backup, Closed, false),
             (Purpose::Keys, Closed, false),
+            (Purpose::Trust, Closed, true),
         ];
         for (purpose, asks, is_asked) in cases {
             assert_eq!(passage(Role::Worker, purpose), asks, "{purpose:?}");

@@ -127,9 +127,9 @@ impl Certificates {
                 source,
             })?;
         let mut with_authority = identity.chain();
-        with_authority.push(CertificateDer::from(
-            CertificateFacts::from_pem(&identity.authority_pem)?.der,
-        ));
+        // While one CA follows another, the certificate may still be of the second.
+        let first = CertificateFacts::from_pem(&identity.authority_pem)?.der.into();
+        with_authority.push(identity.facts.issuer_among(&identity.authority_pem)?.unwrap_or(first));
         Ok(Certificates {
             for_members: Arc::new(CertifiedKey::new(identity.chain(), key.clone())),
             for_joiners: Arc::new(CertifiedKey::new(with_authority, key)),

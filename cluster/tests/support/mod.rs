@@ -226,6 +226,7 @@ pub async fn ask_without_certificate(to: SocketAddr, purpose: protocol::transpor
         Purpose::Actors => 11,
         Purpose::Backup => 12,
         Purpose::Keys => 13,
+        Purpose::Trust => 14,
     };
     send.write_all(&[1, number, 0, 0, 0, 0, 0, 2, b'h', b'i'])
         .await

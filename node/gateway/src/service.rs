@@ -41,6 +41,7 @@ use crate::doorway::fairness::Fairness;
 use crate::request::Now;
 use crate::rights::Rights;
 use crate::route::Router;
+use crate::stored::ClusterCa;
 use crate::tokens::foreign_tokens::ForeignTokens;
 use crate::tokens::issuer::Issuer;
 
@@ -148,6 +149,11 @@ impl Api {
         }
     }
 
+    /// What namespaces and aggregated servers are told of the CA.
+    pub fn cluster_ca(&self) -> &ClusterCa {
+        &self.router.writes.writer.cluster_ca
+    }
+
     /// Who may do what, for those who do not ask by a request.
     pub fn rights(&self) -> Arc<Rights> {
         Arc::clone(&self.router.rights)
@@ -198,7 +204,7 @@ fn router(mut config: ApiConfig, doorway: &Doorway, counts: &Arc<Counts>) -> Rou
         leads: Arc::clone(&config.leads),
         now: Arc::clone(&config.now),
         random: Arc::clone(&config.random),
-        cluster_ca: config.cluster_ca.clone(),
+        cluster_ca: writes.writer.cluster_ca.clone(),
         custom: Arc::clone(&custom),
     };
     let aggregation = Aggregation::start(Arc::clone(&config.store), Arc::clone(rights), surroundings);
@@ -267,7 +273,7 @@ fn writes(config: &mut ApiConfig, rights: &Arc<Rights>, custom: &Arc<Custom>) ->
             webhooks,
             (Arc::clone(custom), Arc::clone(&versions)),
         ),
-        cluster_ca: config.cluster_ca.clone(),
+        cluster_ca: config.cluster_ca.clone().into(),
     };
     Writes {
         writer,

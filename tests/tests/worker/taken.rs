@@ -224,6 +224,7 @@ impl Taken {
             Purpose::Actors,
             Purpose::Backup,
             Purpose::Keys,
+            Purpose::Trust,
         ] {
             let asked = self
                 .mesh

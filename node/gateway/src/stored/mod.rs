@@ -4,8 +4,11 @@
 pub(crate) mod cluster_secret;
 pub mod follow;
 
+use std::sync::Arc;
+
 use api::cause::Cause;
 use api::status::Status;
+use parking_lot::RwLock;
 use protocol::store::ReadError;
 
 /// How a refused read looks to a client.
@@ -35,4 +38,26 @@ pub fn try_again(why: String) -> Status {
     let mut status = Status::service_unavailable(why);
     status.details.retry_after_seconds = 1;
     status
+}
+
+/// The certificates of the cluster's CA, PEM, as they are published. Clones share them.
+#[derive(Clone)]
+pub struct ClusterCa(Arc<RwLock<String>>);
+
+impl ClusterCa {
+    /// As they are at present.
+    pub fn pem(&self) -> String {
+        self.0.read().clone()
+    }
+
+    /// One CA follows another.
+    pub fn replace(&self, pem: &str) {
+        pem.clone_into(&mut self.0.write());
+    }
+}
+
+impl From<String> for ClusterCa {
+    fn from(pem: String) -> ClusterCa {
+        ClusterCa(Arc::new(RwLock::new(pem)))
+    }
 }

@@ -199,7 +199,7 @@ async fn publish(aggregation: &Aggregation, surroundings: &Surroundings) -> Resu
     let identity = aggregation.front_proxy.identity().await?;
     let list = |names: &[&str]| json!(names).to_string();
     let data = json!({
-        "client-ca-file": surroundings.cluster_ca,
+        "client-ca-file": surroundings.cluster_ca.pem(),
         "requestheader-client-ca-file": identity.ca_pem,
         "requestheader-allowed-names": list(&[CLIENT_NAME]),
         "requestheader-username-headers": list(&["X-Remote-User"]),

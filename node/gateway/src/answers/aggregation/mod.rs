@@ -25,6 +25,7 @@ use crate::custom::Custom;
 use crate::outgoing::https::Https;
 use crate::request::{ApiRequest, ApiResponse};
 use crate::rights::Rights;
+use crate::stored::ClusterCa;
 use crate::stored::follow::{Follower, follow};
 
 use front_proxy::FrontProxy;
@@ -55,7 +56,7 @@ pub struct Surroundings {
     /// Random bits for uids.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// The certificate of the cluster's CA, PEM.
-    pub cluster_ca: String,
+    pub cluster_ca: ClusterCa,
     /// The custom kinds, whose groups have APIServices too.
     pub custom: Arc<Custom>,
 }

@@ -127,7 +127,7 @@ impl Writer {
             return Ok(Outcome::Stored(draft.preview(), warnings));
         }
         let key = Key::new(kind.resource(), namespace, name.as_str());
-        let contents = namespace_contents::of(&key, &self.cluster_ca, with)?;
+        let contents = namespace_contents::of(&key, &self.cluster_ca.pem(), with)?;
         let mut writes = vec![Write::Put {
             key,
             precondition: Precondition::Absent,

@@ -39,6 +39,7 @@ use crate::request::ApiRequest;
 use crate::request::options;
 use crate::request::path::Target;
 use crate::rights::Rights;
+use crate::stored::ClusterCa;
 use crate::stored::{read_status, try_again};
 
 /// How often a write without a revision of the client's is tried against a newer object.
@@ -58,7 +59,7 @@ pub struct Writer {
     /// Who may write what.
     pub rights: Arc<Rights>,
     /// The certificate of the cluster's CA, PEM, which every namespace is given.
-    pub cluster_ca: String,
+    pub cluster_ca: ClusterCa,
 }
 
 /// One request's instant, random values and words.
