@@ -41,6 +41,7 @@ mod restore;
 mod servers;
 pub mod services;
 pub mod sessions;
+mod shelf;
 pub mod signer;
 pub mod start;
 mod start_failure;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use admission::Selection;
 use agent::fence::Fence;
+use agent::memory::Memory;
 use agent::pod::token::TokenSource;
 use agent::table::PodTable;
 use agent::{AgentConfig, KernelFacts};
@@ -34,6 +35,7 @@ use crate::clock::random;
 use crate::doors::LogService;
 use crate::pod_network::NodeNetwork;
 use crate::sessions::SessionService;
+use crate::shelf::RunDirectory;
 use crate::start::StartFailure;
 use crate::{agent_api, image_door, layers, machine, pod_keys, resource_slices, static_pods, volumes};
 
@@ -73,7 +75,8 @@ pub fn start<'a>(
         tokio::spawn(Arc::clone(&network).run(Arc::clone(&with.store)));
         let runtime = open_runtime(config, &network, (mesh, membership)).await?;
         release_orphans(&network, runtime.as_ref()).await;
-        let table: Arc<PodTable> = Arc::default();
+        let shelf = Box::new(RunDirectory::of(&config.data_dir));
+        let table = Arc::new(PodTable::with(Memory::on(shelf)));
         let logs = LogService {
             runtime: Arc::clone(&runtime),
             table: Arc::clone(&table),

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::leader::machines;
+use crate::shelf::RunDirectory;
 use crate::volumes;
 
 /// Ends the pods of a data directory and removes their cgroups, mounts and network. Images, keys and the store stay.
@@ -40,7 +41,8 @@ type Step = fn(&Path) -> Result<(), String>;
 const STEPS: [Step; 4] = [machines::end_all, end_pods, release_volumes, remove_network];
 
 fn end_pods(data_dir: &Path) -> Result<(), String> {
-    runtime::destroy_all(data_dir).map_err(|error| error.to_string())
+    runtime::destroy_all(data_dir).map_err(|error| error.to_string())?;
+    RunDirectory::of(data_dir).remove()
 }
 
 /// Takes away what is mounted for pods, and the devices of volumes.

@@ -34,6 +34,8 @@ const UNPUBLISH_AGAIN: Duration = Duration::from_secs(10);
 pub enum AgentMessage {
     /// Every pod that is bound to this node, as of a revision; those that are missing are gone.
     Listed(Vec<Arc<Object>>),
+    /// The store does not say which pods there are.
+    Unanswered,
     /// A write to a pod, or to an object that pods name.
     Changed(Arc<StoreEvent>),
     /// The files of static pods have changed, or a pod that another one waited for is gone.
@@ -133,6 +135,7 @@ impl Actor for AgentActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             AgentMessage::Listed(pods) => state.listed(&pods),
+            AgentMessage::Unanswered => state.recall(),
             AgentMessage::Changed(event) => state.changed(&event),
             AgentMessage::FilesChanged => state.files_changed(&myself),
             AgentMessage::Cleared(key) => {
@@ -175,6 +178,7 @@ async fn follow_store(shared: Arc<PodSurroundings>, myself: ActorRef<AgentMessag
             None => match list(&shared, &myself).await {
                 Some(revision) => revision,
                 None => {
+                    let _ = myself.send_message(AgentMessage::Unanswered); // this task ends with the actor
                     tokio::time::sleep(Duration::from_millis(REOPEN_MS)).await;
                     continue;
                 }
@@ -253,7 +257,40 @@ async fn unpublish(volumes: Option<Arc<dyn Volumes>>, pod: Uid) {
 }
 
 impl AgentState {
+    /// Gives the pods that run their actors, by what the process before this one knew. Once the store has answered, none is left to be found.
+    fn recall(&mut self) {
+        let shared = Arc::clone(&self.arguments.shared);
+        let memory = &shared.table.memory;
+        memory.set_counts(!self.listed);
+        let running = self
+            .found
+            .iter()
+            .filter(|(uid, sandbox)| sandbox.alive && shared.table.slot(uid).is_none());
+        let pods: Vec<Object> = running.filter_map(|(uid, _)| memory.object(uid)).collect();
+        if pods.is_empty() {
+            return;
+        }
+        tracing::warn!(
+            pods = pods.len(),
+            "no server answers; pods that run are looked after as they were last known"
+        );
+        let slots: Vec<_> = pods
+            .iter()
+            .filter_map(|pod| self.pod_present(pod, Cause::default()))
+            .collect();
+        let told = pods
+            .into_iter()
+            .filter_map(|pod| Some((memory.expiry(&pod.header.uid)?, pod.header.uid)));
+        shared.fence.resume(told, shared.runtime.uptime_ms());
+        slots.into_iter().for_each(|slot| self.start(slot));
+    }
+
     fn listed(&mut self, pods: &[Arc<Object>]) {
+        let table = Arc::clone(&self.arguments.shared.table);
+        table.memory.set_counts(false);
+        for (_, slot) in table.all() {
+            slot.send(Event::StoreReturned);
+        }
         let present: HashSet<Uid> = pods.iter().map(|object| object.header.uid.clone()).collect();
         // Who holds a place, and who has left, is known before any pod asks for one.
         let unstarted: Vec<Arc<PodSlot>> = pods
@@ -266,6 +303,7 @@ impl AgentState {
                 slot.send(Event::PodRemoved);
             }
         }
+        table.memory.forget_all_but(|uid| present.contains(uid));
         for slot in unstarted {
             self.start(slot);
         }
@@ -364,6 +402,7 @@ impl AgentState {
         for dependents in self.dependents.values_mut() {
             dependents.remove(uid);
         }
+        self.arguments.shared.table.memory.forget(uid);
         self.dependents.retain(|_, dependents| !dependents.is_empty());
         if let Some(slot) = self.arguments.shared.table.slot(uid) {
             *slot.removed.lock() = true;
@@ -387,6 +426,7 @@ impl AgentState {
         }
         let uid = object.header.uid.clone();
         self.note_references(&uid, &pod);
+        self.arguments.shared.table.memory.keep_object(object);
         let pod = Arc::new(pod);
         if let Some(slot) = self.arguments.shared.table.slot(&uid) {
             *slot.latest.lock() = Arc::clone(&pod);

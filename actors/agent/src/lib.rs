@@ -19,6 +19,7 @@ pub mod fence;
 pub mod files;
 pub mod heartbeat;
 pub mod image_list;
+pub mod memory;
 pub mod mirrors;
 pub mod node_object;
 pub mod pod;

@@ -17,6 +17,7 @@ use supervision::ActorPath;
 use tokio::sync::watch;
 
 use crate::admit::{self, Candidate, Refusal};
+use crate::memory::Memory;
 use crate::mirrors::Settling;
 use crate::pod::actor::PodMessage;
 use crate::pod::decide::Event;
@@ -158,6 +159,8 @@ impl PodSlot {
 /// All pods of this node, by uid.
 #[derive(Default)]
 pub struct PodTable {
+    /// What is kept for the next process.
+    pub memory: Memory,
     /// How containers ended.
     pub terminations: Terminations,
     slots: RwLock<HashMap<Uid, Arc<PodSlot>>>,
@@ -172,6 +175,14 @@ pub struct PodTable {
 }
 
 impl PodTable {
+    /// An empty one, of whose pods the next process will know.
+    pub fn with(memory: Memory) -> PodTable {
+        PodTable {
+            memory,
+            ..PodTable::default()
+        }
+    }
+
     /// The slot of a pod.
     pub fn slot(&self, uid: &Uid) -> Option<Arc<PodSlot>> {
         self.slots.read().get(uid).cloned()
@@ -185,6 +196,7 @@ impl PodTable {
     /// Forgets a pod of which nothing is left.
     pub fn remove(&self, uid: &Uid) {
         self.slots.write().remove(uid);
+        self.memory.forget(uid);
     }
 
     /// All pods.

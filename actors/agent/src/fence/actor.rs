@@ -170,6 +170,7 @@ impl FenceState {
         let told = shared.runtime.expire(uid, contact.expiry).await;
         if told.is_ok() {
             self.told.insert(uid.clone(), contact.expiry);
+            shared.table.memory.keep_expiry(uid, contact.expiry);
         }
         told.inspect_err(|error| tracing::debug!(pod = %sandbox.pod.name, %error, "the pod does not end by itself"))
             .is_ok()

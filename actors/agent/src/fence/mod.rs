@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use protocol::fencing::{PODS_END_AFTER, is_fenced};
-use protocol::runtime::{PodIdentity, PodRuntime, RuntimeError};
+use protocol::runtime::{Expiry, PodIdentity, PodRuntime, RuntimeError};
 use protocol::store::ObjectStore;
 use protocol::{Key, Uid};
 use serde_json::{Value, json};
@@ -100,6 +100,24 @@ impl Fence {
             .send_modify(|contact| *contact = Some(Contact::next(*contact, when, limit_ms)));
     }
 
+    /// Takes up where the process before this one was, by what it has told the pods' parents. A pod whose time has come may have been
+    /// replaced, and waits for the store.
+    pub(crate) fn resume(&self, told: impl Iterator<Item = (Option<Expiry>, Uid)>, now_ms: u64) {
+        let told = told.map(|(expiry, pod)| (Contact { era: 1, expiry }, pod));
+        let (contacts, pods): (Vec<_>, Vec<_>) = told.filter(|(contact, _)| contact.holds(now_ms)).unzip();
+        let earliest = contacts
+            .into_iter()
+            .min_by_key(|contact| contact.expiry.map_or(u64::MAX, |expiry| expiry.kill_at_ms));
+        self.contact.send_if_modified(|contact| {
+            let (None, Some(earliest)) = (*contact, earliest) else {
+                return false;
+            };
+            self.seen.lock().extend(pods.into_iter().map(|pod| (pod, earliest.era)));
+            *contact = Some(earliest);
+            true
+        });
+    }
+
     /// There was no contact for a while: is there anybody to have it with?
     async fn ask_who_leads(&self, uptime_ms: impl Fn() -> u64) {
         let Some(limit) = self.limit else { return };
@@ -145,13 +163,13 @@ impl Fence {
         }
     }
 
-    /// Waits until something of a pod may start, and has its parent told when to end it.
+    /// Waits until something of a pod may start, and has its parent told when to end it, which is returned.
     pub(crate) async fn admit(
         &self,
         runtime: &dyn PodRuntime,
         store: &dyn ObjectStore,
         pod: &PodIdentity,
-    ) -> Result<(), RuntimeError> {
+    ) -> Result<Option<Expiry>, RuntimeError> {
         let mut contacts = self.contact.subscribe();
         loop {
             let contact = *contacts.borrow_and_update();
@@ -179,7 +197,7 @@ impl Fence {
                 self.keeps(false);
                 tracing::warn!(pod = %pod.name, %error, "the pod does not end by itself should this machine be cut off");
             }
-            return Ok(());
+            return Ok(contact.expiry);
         }
     }
 }

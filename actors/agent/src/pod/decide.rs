@@ -62,8 +62,8 @@ fn record(state: &mut PodState, now: UnixMillis, event: Event, effects: &mut Vec
                 ask_dependencies(state, now, effects);
             }
         }
-        Event::DependencyChanged(_) if state.resolving => state.resolve_more = true,
-        Event::DependencyChanged(_) => ask_dependencies(state, now, effects),
+        Event::DependencyChanged(_) | Event::StoreReturned if state.resolving => state.resolve_more = true,
+        Event::DependencyChanged(_) | Event::StoreReturned => ask_dependencies(state, now, effects),
         Event::SandboxStarted(result) => sandbox::started(state, now, result, effects),
         Event::SandboxDied(reason) => sandbox::died(state, now, &reason, effects),
         Event::SandboxStopped(result) => sandbox::stopped(state, result, effects),

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bincode::{Decode, Encode};
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
 
 use super::certificate::{Asked, HeldCertificate, Lacking, Place};
@@ -16,7 +17,7 @@ use super::trust;
 pub const SIGNER: &str = "spec.signerName";
 
 /// The kinds of these objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Source {
     /// A ConfigMap.
     ConfigMap,
@@ -79,7 +80,7 @@ impl Source {
 }
 
 /// One of them.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Reference {
     /// Which kind.
     pub source: Source,
@@ -98,7 +99,7 @@ impl Reference {
 }
 
 /// A service as the pod's environment shows it (`REDIS_SERVICE_HOST` and so on).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ServiceAddress {
     /// The service's name.
     pub name: String,

@@ -40,6 +40,8 @@ pub enum Event {
     DependenciesResolved(Dependencies),
     /// One of them has changed.
     DependencyChanged(Reference),
+    /// The store is followed again after a gap, in which anything may have changed.
+    StoreReturned,
     /// The answer to `StartSandbox`.
     SandboxStarted(Result<SandboxState, RuntimeError>),
     /// The sandbox's parent process died.

@@ -136,6 +136,10 @@ pub(super) async fn publish_volumes(
     let Some(machine) = &shared.volumes else {
         return Ok(BTreeMap::new());
     };
+    let memory = &shared.table.memory;
+    if let Some(mounted) = memory.volumes(&identity.uid) {
+        return Ok(mounted);
+    }
     let wanted = persistent::wanted(pod);
     let published = wanted.iter().map(|volume| async move {
         let source = source_of(shared.store.as_ref(), identity, pod, volume).await;
@@ -152,7 +156,8 @@ pub(super) async fn publish_volumes(
         Ok((wanted.name, found))
     });
     // What one waits for does not keep the others from being mounted.
-    futures::future::join_all(published).await.into_iter().collect()
+    let mounted: Result<_, _> = futures::future::join_all(published).await.into_iter().collect();
+    mounted.inspect(|mounted| memory.keep_volumes(&identity.uid, mounted))
 }
 
 /// Where a volume comes from: the claim and the volume that is bound to it, or the pod itself.

@@ -147,7 +147,10 @@ impl PodActorState {
         let lives_once = fence::concerns(&self.pod.pod);
         answer_with(myself, async move {
             let admitted = match lives_once {
-                true => shared.fence.admit(&*shared.runtime, &*shared.store, &identity).await,
+                true => {
+                    let told = shared.fence.admit(&*shared.runtime, &*shared.store, &identity).await;
+                    told.map(|expiry| shared.table.memory.keep_expiry(&identity.uid, expiry))
+                }
                 false => Ok(()),
             };
             let result = match admitted {
@@ -344,7 +347,10 @@ impl PodActorState {
             return answer_with(myself, std::future::ready(nothing));
         }
         answer_with(myself, async move {
-            let name = &identity.name;
+            let (name, memory) = (&identity.name, &shared.table.memory);
+            if let Some(known) = memory.dependencies(&identity.uid) {
+                return Event::DependenciesResolved(known);
+            }
             loop {
                 // At the same time: neither needs the other, and a pod's start waits for both.
                 let read = resolve(store.as_ref(), &namespace, &references);
@@ -363,7 +369,12 @@ impl PodActorState {
                     failed => failed,
                 };
                 match resolved {
-                    Ok(dependencies) => return Event::DependenciesResolved(dependencies),
+                    Ok(dependencies) => {
+                        if shared.table.slot(&identity.uid).is_some() {
+                            memory.keep_dependencies(&identity.uid, &dependencies);
+                        }
+                        return Event::DependenciesResolved(dependencies);
+                    }
                     Err(error) => {
                         tracing::debug!(pod = %name, %error, "the store does not answer; asked again");
                         tokio::time::sleep(Duration::from_millis(500)).await;
