@@ -34,6 +34,10 @@ pub struct NodeOptions {
     pub disk_bytes: Option<u64>,
     /// The token that admits it, instead of the one that the first node left.
     pub token: Option<String>,
+    /// More variables of its process.
+    pub environment: Vec<(&'static str, String)>,
+    /// Another program than the one that is tested. It may be of a release that takes no KubeletConfiguration.
+    pub program: Option<PathBuf>,
 }
 
 /// A node.
@@ -44,6 +48,9 @@ pub struct Node {
     pub machine: Machine,
     /// Its data.
     pub data_dir: PathBuf,
+    /// What it is started with from now on.
+    pub program: PathBuf,
+    environment: Vec<(&'static str, String)>,
     log: PathBuf,
     process: Option<Child>,
     arguments: Vec<String>,
@@ -60,7 +67,8 @@ pub struct Cluster {
     wire: Wire,
 }
 
-fn binary() -> PathBuf {
+/// The program that is tested.
+pub fn binary() -> PathBuf {
     PathBuf::from(std::env::var_os("ACTORIUM_BIN").expect("ACTORIUM_BIN names the program: run `cargo xtask test`"))
 }
 
@@ -100,12 +108,32 @@ impl Cluster {
         free.expect("the wire's address is this machine's")
     }
 
+    /// Where the next node that is added will have its data.
+    pub fn next_data_dir(&self) -> PathBuf {
+        self.directory.join(self.next_name())
+    }
+
+    fn next_name(&self) -> String {
+        format!("{}-n{}", self.tag, self.nodes.len() + 1)
+    }
+
+    /// Waits until so many nodes vote.
+    pub fn await_voters(&self, count: usize) {
+        wait_for(&format!("{count} nodes vote"), READY_BOUND, || {
+            let (_, text) = self.actorium(self.leader(), &["shell", "-o", "json", "-c", "leader"]);
+            let told: Value = serde_json::from_str(&text).unwrap_or_default();
+            (told["voters"].as_array().map(Vec::len) == Some(count))
+                .then_some(())
+                .ok_or(text)
+        });
+    }
+
     /// Adds a node, waits until it is Ready, and says how long that took.
     pub fn add(&mut self, options: NodeOptions) -> Duration {
         let number = self.nodes.len() as u8 + 1;
-        let name = format!("{}-n{number}", self.tag);
+        let name = self.next_name();
         let machine = self.wire.machine(number);
-        let data_dir = self.directory.join(&name);
+        let data_dir = self.next_data_dir();
         let mut arguments = vec![
             "--name".to_owned(),
             name.clone(),
@@ -126,7 +154,11 @@ impl Cluster {
         }
         arguments.extend(options.arguments);
         let path = self.set_kubelet(&name, options.kubelet.as_deref().unwrap_or_default());
-        arguments.extend(["--kubelet-config".to_owned(), path.display().to_string()]);
+        let mut environment = options.environment;
+        match options.program {
+            None => arguments.extend(["--kubelet-config".to_owned(), path.display().to_string()]),
+            Some(_) => environment.push(("ACTORIUM_KUBELET_CONFIG", path.display().to_string())),
+        }
         if let Some(bytes) = options.disk_bytes {
             std::fs::create_dir_all(&data_dir).expect("the mount point can be made");
             let size = format!("size={bytes}");
@@ -146,6 +178,8 @@ impl Cluster {
             name: name.clone(),
             machine,
             data_dir,
+            program: options.program.unwrap_or_else(binary),
+            environment,
             log,
             process: None,
             arguments,
@@ -184,8 +218,9 @@ impl Cluster {
             .append(true)
             .open(&node.log)
             .expect("the log can be written");
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&node.program);
         command
+            .envs(node.environment.iter().cloned())
             .args(["node", "start"])
             .args(&node.arguments)
             .stdin(Stdio::null())
@@ -358,7 +393,7 @@ impl Cluster {
 
     /// Imports an image from a layout or an archive on a node: whether it succeeded, and what it said.
     pub fn import_image(&self, index: usize, path: &Path) -> (bool, String) {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.nodes[index].program);
         let command = command
             .args(["image", "import", "--data-dir"])
             .arg(&self.nodes[index].data_dir);

@@ -40,6 +40,9 @@ const CONFORMANCE: &str = "conformance";
 const CSI: &str = "csi";
 const SNAPSHOTS: &str = "github.com/kubernetes-csi/external-snapshotter/client/v8";
 
+/// The campaign of faults, whose histories a program in Go judges.
+const FAULTS: &str = "faults";
+
 /// The suite that asks kube-apiserver itself, which is compiled for it alone.
 const REFERENCE: &str = "reference";
 
@@ -98,9 +101,8 @@ pub fn run(workspace: &Workspace, arguments: &TestArguments) -> Result<()> {
     if !SEEDS_CHOSEN.iter().any(|variable| std::env::var_os(variable).is_some()) {
         test.env(SEEDS_CHOSEN[0], "150");
     }
-    if let Some(suite) = &arguments.suite {
-        equip(workspace, suite, &mut test)?;
-    }
+    // Of the suites of the plain run, one needs something of its own.
+    equip(workspace, arguments.suite.as_deref().unwrap_or(FAULTS), &mut test)?;
     if let Some(images) = own_images(workspace, arguments.suite.as_deref())? {
         test.env("ACTORIUM_IMAGES", images);
     }
@@ -153,6 +155,11 @@ fn equip(workspace: &Workspace, suite: &str, test: &mut Command) -> Result<()> {
                 go::program(&module, package, &program)?;
                 test.env(variable, program);
             }
+        }
+        FAULTS => {
+            let program = workspace.target.join("clients/checker");
+            go::program(&workspace.root.join("tests/tests/faults/checker"), ".", &program)?;
+            test.env("ACTORIUM_CHECKER", program);
         }
         CSI => {
             let kinds = go::folder(&workspace.root.join("tests/tests/csi"), SNAPSHOTS)?;

@@ -42,7 +42,7 @@ struct SystemPackage {
     probe: Probe,
 }
 
-const PACKAGES: [SystemPackage; 23] = [
+const PACKAGES: [SystemPackage; 25] = [
     SystemPackage {
         name: "g++",
         purpose: Purpose::Build,
@@ -82,6 +82,16 @@ const PACKAGES: [SystemPackage; 23] = [
         name: "crun",
         purpose: Purpose::Test,
         probe: Probe::Program("crun"),
+    },
+    SystemPackage {
+        name: "libfaketime",
+        purpose: Purpose::Test,
+        probe: Probe::Installed,
+    },
+    SystemPackage {
+        name: "libeatmydata1",
+        purpose: Purpose::Test,
+        probe: Probe::Installed,
     },
     // Its parser alone is used. What it starts loads profiles, where the kernel has AppArmor and the package is there anyway.
     SystemPackage {
@@ -153,7 +163,7 @@ const PACKAGES: [SystemPackage; 23] = [
     },
     SystemPackage {
         name: "e2fsprogs",
-        purpose: Purpose::Guest,
+        purpose: Purpose::Test,
         probe: Probe::Program("mke2fs"),
     },
     SystemPackage {

@@ -33,27 +33,28 @@ type Reply = oneshot::Sender<Result<(), NotCurrent>>;
 pub struct Barrier {
     sender: mpsc::UnboundedSender<Reply>,
     lease: Arc<Lease>,
+    now_ns: fn() -> u64,
 }
 
 /// Nanoseconds since the machine started, those in which it slept included: a lease must not outlive its time because the
 /// machine was suspended.
-fn now_ns() -> u64 {
+pub fn uptime_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has this clock since 2.6.39");
     now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64
 }
 
 impl Barrier {
     /// Starts the rounds for a raft.
-    pub fn start(raft: Raft, lease: Arc<Lease>) -> (Barrier, tokio::task::JoinHandle<()>) {
+    pub fn start(raft: Raft, lease: Arc<Lease>, now_ns: fn() -> u64) -> (Barrier, tokio::task::JoinHandle<()>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let task = tokio::spawn(rounds(raft, lease.clone(), receiver));
-        (Barrier { sender, lease }, task)
+        let task = tokio::spawn(rounds(raft, lease.clone(), now_ns, receiver));
+        (Barrier { sender, lease, now_ns }, task)
     }
 
     /// Whether everything that was acknowledged before the call is applied here, without asking anybody: writes are
     /// acknowledged by the leader after it has applied them, and while the lease holds there is no other.
     pub fn is_passed(&self) -> bool {
-        self.lease.holds(now_ns())
+        self.lease.holds((self.now_ns)())
     }
 
     /// Returns when everything that was acknowledged before the call is applied here.
@@ -68,7 +69,7 @@ impl Barrier {
     }
 }
 
-async fn rounds(raft: Raft, lease: Arc<Lease>, mut receiver: mpsc::UnboundedReceiver<Reply>) {
+async fn rounds(raft: Raft, lease: Arc<Lease>, now_ns: fn() -> u64, mut receiver: mpsc::UnboundedReceiver<Reply>) {
     while let Some(first) = receiver.recv().await {
         let mut waiting = vec![first];
         while let Ok(reply) = receiver.try_recv() {

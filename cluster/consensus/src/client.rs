@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bincode::Encode;
@@ -18,7 +18,7 @@ use protocol::store::{
 };
 use protocol::transport::{FrameStream, Purpose, Transport, TransportError};
 use protocol::{Key, NodeName, Object, Revision, codec};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::consensus::Consensus;
 use crate::follower::Rounds;

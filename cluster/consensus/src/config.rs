@@ -80,6 +80,8 @@ pub struct ConsensusConfig {
     pub store: store::RocksOptions,
     /// The keys by which some objects are encrypted.
     pub ring: Arc<Ring>,
+    /// The time by which a leader's lease runs out. All other time is tokio's.
+    pub lease_clock_ns: fn() -> u64,
 }
 
 impl ConsensusConfig {
@@ -93,6 +95,7 @@ impl ConsensusConfig {
             retention: Retention::default(),
             store: store::RocksOptions::default(),
             ring: Arc::default(),
+            lease_clock_ns: crate::barrier::uptime_ns,
         }
     }
 

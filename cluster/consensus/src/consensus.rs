@@ -122,7 +122,7 @@ impl Consensus {
             let disk = Arc::new(DiskGuard::new(directory, config.retention.disk_reserve_bytes));
             let (front, front_task) = Front::start(raft.clone());
             let lease = Arc::new(Lease::new(election_max));
-            let (barrier, barrier_task) = Barrier::start(raft.clone(), lease.clone());
+            let (barrier, barrier_task) = Barrier::start(raft.clone(), lease.clone(), config.lease_clock_ns);
             let (status_sender, status) = watch::channel(Status::of(&raft.metrics().borrow(), &config.timings, false));
             let promise = Promise::new(election_max, vote_promised, lease);
             let peer_service = PeerService::new(

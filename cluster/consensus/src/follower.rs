@@ -6,11 +6,11 @@
 #![allow(clippy::disallowed_methods)] // acting code: a replica that lags is left alone for a while
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::client::{Route, StoreClient};
 use crate::consensus::Consensus;

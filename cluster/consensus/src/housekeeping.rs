@@ -4,10 +4,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Weak;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::Revision;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio::time::sleep;
 
 use crate::consensus::Consensus;

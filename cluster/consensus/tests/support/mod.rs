@@ -1,5 +1,5 @@
 //! Nodes in one process over a transport in memory that can lose, delay and cut. Shared by the tests and the
-//! measurements of this crate.
+//! measurements of this crate, and by the suite `faults`.
 #![allow(dead_code)] // each program uses a part of it
 #![allow(clippy::disallowed_methods)] // tests wait, and draw random faults
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,7 +17,9 @@ use parking_lot::{Mutex, RwLock};
 use protocol::store::{Precondition, Proposal, Write};
 use protocol::transport::{FrameStream, Purpose, SharedService, Transport, TransportError};
 use protocol::{Cause, Draft, Key, NodeName};
-use rand::Rng;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::Instant;
 
 #[derive(Default)]
 struct Wires {
@@ -26,6 +28,8 @@ struct Wires {
     /// Of a thousand requests, how many are lost; half of them after they were carried out.
     lost_per_mille: AtomicU32,
     delay_ms_max: AtomicU32,
+    /// Says which are lost, and how late the others are.
+    dice: Mutex<Option<StdRng>>,
     /// How often each machine was asked for the store.
     store_calls: Mutex<HashMap<NodeName, u64>>,
     /// Questions for the store pass while they can read this.
@@ -39,6 +43,10 @@ pub struct Mesh {
 }
 
 impl Mesh {
+    pub fn seed(&self, seed: u64) {
+        *self.wires.dice.lock() = Some(StdRng::seed_from_u64(seed));
+    }
+
     pub fn register(&self, node: &NodeName, purpose: Purpose, service: SharedService) {
         self.wires.services.write().insert((node.clone(), purpose), service);
     }
@@ -117,15 +125,23 @@ impl Wire {
         })
     }
 
+    fn below(&self, bound: u32) -> u32 {
+        self.wires
+            .dice
+            .lock()
+            .get_or_insert_with(StdRng::from_os_rng)
+            .random_range(0..bound)
+    }
+
     fn unlucky(&self) -> bool {
         let per_mille = self.wires.lost_per_mille.load(Ordering::Relaxed);
-        per_mille != 0 && rand::rng().random_range(0..2000) < per_mille
+        per_mille != 0 && self.below(2000) < per_mille
     }
 
     async fn travel(&self) {
         let ms_max = self.wires.delay_ms_max.load(Ordering::Relaxed);
         if ms_max != 0 {
-            let ms = rand::rng().random_range(0..ms_max);
+            let ms = self.below(ms_max);
             tokio::time::sleep(Duration::from_millis(ms.into())).await;
         }
     }
