@@ -25,6 +25,9 @@ use crate::kubeconfig;
 /// How long a member may take to follow: it asks for a certificate, and writes files.
 const FOLLOW_DEADLINE: Duration = Duration::from_secs(15);
 
+/// How soon a node asks again whose certificate lacks the address that it has now: clients refuse it meanwhile.
+const MOVED_AGAIN_MS: u64 = 5_000;
+
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Who uses the node's identity, and who renews it.
@@ -67,7 +70,8 @@ impl Renewal {
 
     /// Renews what is due, and says when to look again.
     async fn look(&self, identity: &mut NodeIdentity) -> u64 {
-        if identity.facts.renewal_due(now()) {
+        let has_moved = |identity: &NodeIdentity| !identity.facts.addresses.contains(&self.config.address);
+        if identity.facts.renewal_due(now()) || has_moved(identity) {
             match self.renew(identity).await {
                 Ok(()) => {}
                 Err(reason) if identity.facts.has_expired(now()) => tracing::error!(
@@ -80,7 +84,11 @@ impl Renewal {
                 }
             }
         }
-        identity.facts.next_look_ms(now())
+        if has_moved(identity) {
+            MOVED_AGAIN_MS
+        } else {
+            identity.facts.next_look_ms(now())
+        }
     }
 
     async fn renew(&self, identity: &mut NodeIdentity) -> Result<(), Failure> {

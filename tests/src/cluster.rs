@@ -34,6 +34,8 @@ pub struct NodeOptions {
     pub disk_bytes: Option<u64>,
     /// The token that admits it, instead of the one that the first node left.
     pub token: Option<String>,
+    /// Its name, where its data say what it is.
+    pub name: Option<String>,
     /// More variables of its process.
     pub environment: Vec<(&'static str, String)>,
     /// Another program than the one that is tested. It may be of a release that takes no KubeletConfiguration.
@@ -108,6 +110,11 @@ impl Cluster {
         free.expect("the wire's address is this machine's")
     }
 
+    /// A machine on the wire that is no node.
+    pub fn other_machine(&self, number: u8) -> Machine {
+        self.wire.machine(number)
+    }
+
     /// Where the next node that is added will have its data.
     pub fn next_data_dir(&self) -> PathBuf {
         self.directory.join(self.next_name())
@@ -131,7 +138,7 @@ impl Cluster {
     /// Adds a node, waits until it is Ready, and says how long that took.
     pub fn add(&mut self, options: NodeOptions) -> Duration {
         let number = self.nodes.len() as u8 + 1;
-        let name = self.next_name();
+        let name = options.name.unwrap_or_else(|| self.next_name());
         let machine = self.wire.machine(number);
         let data_dir = self.next_data_dir();
         let mut arguments = vec![

@@ -18,6 +18,7 @@ mod netns;
 mod process;
 mod programs;
 mod registry;
+mod release;
 mod rocksdb;
 mod run_record;
 mod suites;

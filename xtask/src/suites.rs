@@ -7,7 +7,7 @@ use crate::images::guest;
 use crate::programs::Program;
 use crate::system_packages::{self, Purpose};
 use crate::workspace::{Target, Workspace, cargo_command};
-use crate::{clients, command, go, images, programs, up};
+use crate::{clients, command, go, images, programs, release, up};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -42,6 +42,10 @@ const SNAPSHOTS: &str = "github.com/kubernetes-csi/external-snapshotter/client/v
 
 /// The campaign of faults, whose histories a program in Go judges.
 const FAULTS: &str = "faults";
+
+/// The suite that upgrades a cluster, and what names the program with which it begins.
+const UPGRADE: &str = "upgrade";
+const UPGRADE_FROM: &str = "ACTORIUM_UPGRADE_FROM";
 
 /// The suite that asks kube-apiserver itself, which is compiled for it alone.
 const REFERENCE: &str = "reference";
@@ -160,6 +164,9 @@ fn equip(workspace: &Workspace, suite: &str, test: &mut Command) -> Result<()> {
             let program = workspace.target.join("clients/checker");
             go::program(&workspace.root.join("tests/tests/faults/checker"), ".", &program)?;
             test.env("ACTORIUM_CHECKER", program);
+        }
+        UPGRADE if std::env::var_os(UPGRADE_FROM).is_none() => {
+            test.env(UPGRADE_FROM, release::program(workspace)?);
         }
         CSI => {
             let kinds = go::folder(&workspace.root.join("tests/tests/csi"), SNAPSHOTS)?;
