@@ -84,12 +84,24 @@ pub struct Answer {
 impl Endpoint {
     /// Reads a kubeconfig. HTTP/1.1 is spoken: no other protocol is offered.
     pub fn load(kubeconfig: &Path) -> Result<Endpoint, HttpsError> {
+        Endpoint::of(&Endpoint::access(kubeconfig)?)
+    }
+
+    /// The server of a kubeconfig, with a token instead of its credential.
+    pub fn with_token(kubeconfig: &Path, token: &str) -> Result<Endpoint, HttpsError> {
+        Endpoint::of(&Access {
+            client_pem: None,
+            token: Some(token.to_owned()),
+            ..Endpoint::access(kubeconfig)?
+        })
+    }
+
+    fn access(kubeconfig: &Path) -> Result<Access, HttpsError> {
         let credential = |reason: String| HttpsError::Credential(reason);
         let loaded = Kubeconfig::load(kubeconfig).map_err(|error| credential(error.to_string()))?;
-        let access = loaded
+        loaded
             .access(kubeconfig, None)
-            .map_err(|error| credential(error.to_string()))?;
-        Endpoint::of(&access)
+            .map_err(|error| credential(error.to_string()))
     }
 
     /// Of an access.

@@ -54,6 +54,9 @@ struct Arguments {
     /// Threads of the clients.
     #[arg(long, default_value_t = 2)]
     threads: usize,
+    /// Clients show a ServiceAccount's token instead of the administrator's certificate.
+    #[arg(long)]
+    token: bool,
     /// Only these loads.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Load>,
@@ -88,13 +91,16 @@ fn main() -> ExitCode {
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {
     raise_open_files()?;
-    let target = Arc::new(Target::start(usize::from(arguments.nodes))?);
+    let mut target = Target::start(usize::from(arguments.nodes))?;
     eprintln!("the leader is process {}", target.leader_pid());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(arguments.threads.max(1))
         .enable_all()
         .build()?;
-    let measurements = runtime.block_on(measure(&target, arguments))?;
+    if arguments.token {
+        runtime.block_on(target.use_token())?;
+    }
+    let measurements = runtime.block_on(measure(&Arc::new(target), arguments))?;
     let words: Vec<String> = std::env::args().skip(1).collect();
     let command = format!("cargo run --release -p benches --bin api_load -- {}", words.join(" "));
     let today = jiff::Timestamp::now().strftime("%Y-%m-%d").to_string();

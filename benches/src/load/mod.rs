@@ -103,6 +103,30 @@ impl Target {
         })
     }
 
+    /// Has all clients show the token of a ServiceAccount from now on, as programs in pods do, instead of a certificate.
+    pub async fn use_token(&mut self) -> Result<(), LoadError> {
+        const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
+        self.create(ACCOUNTS, &json!({"metadata": {"name": "load"}})).await?;
+        let binding = json!({
+            "metadata": {"name": "load"},
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
+            "subjects": [{"kind": "ServiceAccount", "namespace": "default", "name": "load"}],
+        });
+        self.create("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding)
+            .await?;
+        let path = format!("{ACCOUNTS}/load/token");
+        let answer = self.endpoints[self.leader]
+            .once("POST", &path, JSON, br#"{"spec":{}}"#)
+            .await?;
+        expect(201, &path, &answer)?;
+        let answer: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let token = answer["status"]["token"].as_str().unwrap_or_default();
+        for (index, endpoint) in self.endpoints.iter_mut().enumerate() {
+            *endpoint = Endpoint::with_token(&self.cluster.kubeconfig(index), token)?;
+        }
+        Ok(())
+    }
+
     /// Makes the namespace of what follows.
     pub async fn prepare(&self) -> Result<(), LoadError> {
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
