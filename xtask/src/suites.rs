@@ -8,7 +8,7 @@ use crate::programs::Program;
 use crate::system_packages::{self, Purpose};
 use crate::workspace::{Target, Workspace, cargo_command};
 use crate::{clients, command, go, images, programs, release, up};
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,6 +19,9 @@ pub struct TestArguments {
     /// Run this suite only; `--list` names them.
     #[arg(long, value_name = "NAME")]
     suite: Option<String>,
+    /// Test this program, such as an optimized one, instead of the one that is built with the tests.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
     /// List the suites and run nothing.
     #[arg(long)]
     list: bool,
@@ -90,12 +93,17 @@ pub fn run(workspace: &Workspace, arguments: &TestArguments) -> Result<()> {
         return Ok(());
     }
     let selection = selection(&suites, arguments)?;
+    let named = |path: &PathBuf| {
+        path.canonicalize()
+            .with_context(|| format!("there is no {}", path.display()))
+    };
+    let binary = arguments.binary.as_ref().map(named).transpose()?;
     system_packages::ensure(&[Purpose::Build, Purpose::Run, Purpose::Test])?;
     let clients = clients::ensure(workspace)?;
     images::run(workspace, false, false)?;
-    let binary = up::build(workspace, &selection)?;
+    let built = up::build(workspace, &selection)?;
     let mut test = cargo_command(workspace)?;
-    test.env("ACTORIUM_BIN", binary)
+    test.env("ACTORIUM_BIN", binary.unwrap_or(built))
         .env("ACTORIUM_IMAGES", images::directory(workspace))
         .env("ACTORIUM_KUBECTL", clients.kubectl)
         .env("ACTORIUM_HELM", clients.helm)
@@ -141,6 +149,7 @@ fn equip(workspace: &Workspace, suite: &str, test: &mut Command) -> Result<()> {
             let programs = ConformancePrograms::ensure(workspace)?;
             test.env("ACTORIUM_IMAGES", programs.images)
                 .env("ACTORIUM_CONFORMANCE_SUITE", programs.suite)
+                .env("ACTORIUM_REPORTS", workspace.target.join(CONFORMANCE).join("reports"))
                 .env("ACTORIUM_GINKGO", programs.runner);
         }
         REFERENCE => {
@@ -330,6 +339,7 @@ mod tests {
         let targets = targets();
         let arguments = TestArguments {
             suite: suite.map(Into::into),
+            binary: None,
             list: false,
             filter: filter.map(Into::into),
         };

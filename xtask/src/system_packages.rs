@@ -21,6 +21,8 @@ pub enum Purpose {
     Go,
     /// A virtual machine with another kernel.
     Guest,
+    /// Compiling a source package for an image.
+    Source,
 }
 
 /// How it is known that a package, or another that serves as well, is there.
@@ -42,7 +44,7 @@ struct SystemPackage {
     probe: Probe,
 }
 
-const PACKAGES: [SystemPackage; 25] = [
+const PACKAGES: [SystemPackage; 27] = [
     SystemPackage {
         name: "g++",
         purpose: Purpose::Build,
@@ -92,6 +94,16 @@ const PACKAGES: [SystemPackage; 25] = [
         name: "libeatmydata1",
         purpose: Purpose::Test,
         probe: Probe::Installed,
+    },
+    SystemPackage {
+        name: "make",
+        purpose: Purpose::Source,
+        probe: Probe::Program("make"),
+    },
+    SystemPackage {
+        name: "bzip2",
+        purpose: Purpose::Source,
+        probe: Probe::Program("bzip2"),
     },
     // Its parser alone is used. What it starts loads profiles, where the kernel has AppArmor and the package is there anyway.
     SystemPackage {

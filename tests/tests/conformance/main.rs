@@ -1,56 +1,25 @@
-//! Kubernetes' own conformance tests, unmodified, at the version that `go.mod` pins: those of the cluster and those of its nodes,
-//! by several processes at once against a cluster of three nodes. Each must pass, but for those in `UNFIT`. Runs only
-//! when it is named (`cargo xtask test --suite conformance`), since the tests take half an hour to compile at first.
-//! `ACTORIUM_CONFORMANCE_RUN=REGEX` runs the tests whose name fits instead, conformance or not.
+//! Kubernetes' own tests, unmodified, at the version that `go.mod` pins, by several processes at once against a cluster of three nodes.
+//! Each test here is one of their lists. All of `official` must pass, and of the others all but those in `unfit`. Runs only when it is
+//! named (`cargo xtask test --suite conformance [LIST]`), since the tests take half an hour to compile at first.
+//! `ACTORIUM_CONFORMANCE_RUN=REGEX` runs the tests whose name fits instead of the lists.
 //! `ACTORIUM_CONFORMANCE_PROCESSES=N` runs so many at a time; an optimized program can bear more of them.
 
+mod unfit;
+
 use std::fmt::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
 use tests::registry::Registry;
 use tests::{Cluster, NodeOptions};
 
-/// Which tests run.
-const ALL: &str = r"\[(Node)?Conformance\]";
+/// What makes a cluster conformant.
+const OFFICIAL: &str = r"\[Conformance\]";
 
-/// Tests that cannot pass on some machines: their names, what the shell can do where they can, and what is lacking elsewhere.
-const UNFIT: [(&str, &str, &str); 4] = [
-    (
-        "PrivilegedPod should enable privileged commands",
-        "unshare -n ip link add dummy1 type dummy",
-        "the kernel has no dummy interfaces",
-    ),
-    (
-        r"PLR guaranteed qos .*(cpu & mem restart.* resizing (cpu|mem|only)|\] cpu restart resizing (only pod-level )?cpu|\] mem restart resizing (mem|cpu &|only pod-level mem))",
-        "echo -998 > /proc/self/oom_score_adj",
-        "root may not protect processes from the kernel's choice when memory is short (CAP_SYS_RESOURCE)",
-    ),
-    (
-        "should be able to pull from private registry with secret",
-        "false",
-        "the private registry is one of Kubernetes' project, whose password it names",
-    ),
-    (
-        "should not write to root filesystem",
-        "false",
-        "the image that stands in for busybox has another shell, which says the error in other words",
-    ),
-];
-
-/// The names of those that cannot pass here.
-fn unfit() -> Vec<&'static str> {
-    let is_fit = |script: &str| {
-        let tried = Command::new("sh").args(["-c", script]).output();
-        tried.expect("a shell starts").status.success()
-    };
-    let lacking = UNFIT.iter().filter(|(_, script, _)| !is_fit(script));
-    lacking
-        .inspect(|(name, _, why)| println!("left out: {name}: {why}"))
-        .map(|(name, ..)| *name)
-        .collect()
-}
+/// Set for the process that runs a list.
+const IS_APART: &str = "ACTORIUM_CONFORMANCE_APART";
 
 /// Tests at a time for each processor. Most wait for something most of the time; more of them starve the nodes.
 const PROCESSES_EACH: usize = 2;
@@ -60,10 +29,11 @@ struct Outcome {
     name: String,
     state: String,
     message: String,
+    log: String,
 }
 
 /// Runs the tests whose name fits, and returns how they ended.
-fn run(cluster: &Cluster, pattern: &str, directory: &Path) -> Vec<Outcome> {
+fn run(cluster: &Cluster, (pattern, skipped): (&str, &[&str]), directory: &Path) -> Vec<Outcome> {
     let program = |variable: &str| {
         std::env::var_os(variable).unwrap_or_else(|| {
             panic!("{variable} is not set: run `cargo xtask test --suite conformance`, which compiles the tests")
@@ -74,7 +44,6 @@ fn run(cluster: &Cluster, pattern: &str, directory: &Path) -> Vec<Outcome> {
         Ok(number) => number.parse().expect("ACTORIUM_CONFORMANCE_PROCESSES is a number"),
         Err(_) => std::thread::available_parallelism().map_or(1, usize::from) * PROCESSES_EACH,
     };
-    let unfit = unfit();
     let mut command = Command::new(program("ACTORIUM_GINKGO"));
     command
         .current_dir(directory)
@@ -84,8 +53,8 @@ fn run(cluster: &Cluster, pattern: &str, directory: &Path) -> Vec<Outcome> {
         .arg(format!("--procs={processes}"))
         .arg(format!("--focus={pattern}"))
         .arg("--json-report=report.json");
-    if !unfit.is_empty() {
-        command.arg(format!("--skip={}", unfit.join("|")));
+    if !skipped.is_empty() {
+        command.arg(format!("--skip={}", skipped.join("|")));
     }
     command
         .arg(program("ACTORIUM_CONFORMANCE_SUITE"))
@@ -104,10 +73,10 @@ fn run(cluster: &Cluster, pattern: &str, directory: &Path) -> Vec<Outcome> {
     let report: Value = serde_json::from_slice(&report).expect("the report is JSON");
     let suites = report.as_array().into_iter().flatten();
     let specs = suites.flat_map(|suite| suite["SpecReports"].as_array().into_iter().flatten());
-    specs
-        .map(outcome)
-        .filter(|outcome| outcome.state != "skipped")
-        .collect()
+    // What was not chosen is told as skipped, too, but without a reason.
+    let ran = specs.filter(|spec| spec["State"] != "skipped" || spec["Failure"].is_object());
+    let ran = ran.filter(|spec| spec["LeafNodeType"] == "It" || spec["State"] != "passed");
+    ran.map(outcome).collect()
 }
 
 fn outcome(spec: &Value) -> Outcome {
@@ -118,12 +87,70 @@ fn outcome(spec: &Value) -> Outcome {
         name: words.collect::<Vec<_>>().join(" "),
         state: text(&spec["State"]),
         message: text(&spec["Failure"]["Message"]),
+        log: text(&spec["CapturedGinkgoWriterOutput"]),
     }
 }
 
+/// Runs the present test once more as a machine of its own, with its own first process and mounts. Tests of volumes run commands in the mounts
+/// of process 1, which must be the nodes' and not those of whoever runs the suite.
+fn apart(list: &str) {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    // Names are made of the process's number, which is this one's there. The shell stays, to reap orphans.
+    let first = format!(
+        r#"mount --make-rshared / && echo {} > /proc/sys/kernel/ns_last_pid && "$@"; exit $?"#,
+        std::process::id() - 1
+    );
+    let status = Command::new("unshare")
+        .args(["--pid", "--kill-child", "--mount-proc", "bash", "-c", &first, "init"])
+        .arg(std::env::current_exe().expect("this program"))
+        .args([list, "--exact", "--nocapture"])
+        .env(IS_APART, "1")
+        .status();
+    assert!(
+        status.expect("`unshare` (util-linux) runs").success(),
+        "what failed stands above"
+    );
+}
+
 #[test]
-fn kubernetes_own_tests_pass() {
-    let pattern = std::env::var("ACTORIUM_CONFORMANCE_RUN").unwrap_or_else(|_| ALL.to_owned());
+fn official() {
+    passes("official", OFFICIAL);
+}
+
+#[test]
+fn node() {
+    passes("node", r"\[NodeConformance\]");
+}
+
+#[test]
+fn workloads() {
+    passes("workloads", r"\[sig-(apps|scheduling)\]");
+}
+
+#[test]
+fn autoscaling() {
+    passes("autoscaling", r"\[sig-autoscaling\]");
+}
+
+#[test]
+fn local_volumes() {
+    passes("local_volumes", r"PersistentVolumes-local");
+}
+
+fn passes(list: &str, pattern: &str) {
+    let chosen = std::env::var("ACTORIUM_CONFORMANCE_RUN").ok();
+    if chosen.is_some() && pattern != OFFICIAL {
+        return;
+    }
+    if std::env::var_os(IS_APART).is_none() {
+        return apart(list);
+    }
+    let (list, pattern, skipped) = match &chosen {
+        Some(chosen) => ("chosen", chosen.as_str(), unfit::here()),
+        None if pattern == OFFICIAL => (list, pattern, Vec::new()),
+        None => (list, pattern, [unfit::here(), vec![OFFICIAL]].concat()),
+    };
     let mut cluster = Cluster::empty(47);
     // Tests that pull always ask here, and no registry elsewhere.
     let registry = Registry::start(cluster.directory(), cluster.free_address());
@@ -139,18 +166,48 @@ fn kubernetes_own_tests_pass() {
         cluster.import_images(index);
         cluster.kubectl(index); // the kubeconfig is there when this returns
     }
-    let directory = cluster.directory().join("conformance");
-    std::fs::create_dir_all(&directory).expect("the cluster's directory can be written");
-    let outcomes = run(&cluster, &pattern, &directory);
-    let passed = outcomes.iter().filter(|outcome| outcome.state == "passed").count();
-    let mut failed = String::new();
-    for outcome in outcomes.iter().filter(|outcome| outcome.state != "passed") {
-        let _ = writeln!(failed, "{} {}\n    {}", outcome.state, outcome.name, outcome.message);
+    let directory = PathBuf::from(std::env::var_os("ACTORIUM_REPORTS").expect("xtask names a folder")).join(list);
+    let _ = std::fs::remove_dir_all(&directory); // the reports of the last run, if there was one
+    std::fs::create_dir_all(&directory).expect("reports can be written");
+    let outcomes = run(&cluster, (pattern, &skipped), &directory);
+    for index in 0..3 {
+        std::fs::write(directory.join(format!("node-{index}.log")), cluster.log(index))
+            .expect("reports can be written");
     }
-    println!("{passed} tests of Kubernetes passed");
+    let (passed, skipped) = report(&outcomes, &directory);
     assert!(
-        !outcomes.is_empty(),
-        "the report tells of no test: none has a name that fits {pattern}, or a process of the run ended early"
+        passed > 0,
+        "no test has a name that fits {pattern}, or a process of the run ended early"
     );
-    assert!(failed.is_empty(), "{failed}");
+    let excused = if pattern == OFFICIAL { 0 } else { skipped };
+    assert_eq!(passed + excused, outcomes.len());
+    drop((registry, cluster));
+    // The process that started this one counts the test.
+    std::process::exit(0);
+}
+
+/// Writes the log and says how it went. Returns how many tests passed, and how many found that they are for another kind of cluster.
+fn report(outcomes: &[Outcome], directory: &Path) -> (usize, usize) {
+    let mut whole = String::new();
+    for Outcome {
+        name,
+        state,
+        message,
+        log,
+    } in outcomes
+    {
+        let _ = writeln!(whole, "{state} {name}\n{log}{message}");
+        if state != "passed" {
+            println!("{state} {name}\n    {message}");
+        }
+    }
+    std::fs::write(directory.join("e2e.log"), whole).expect("reports can be written");
+    let [passed, skipped] =
+        ["passed", "skipped"].map(|state| outcomes.iter().filter(|outcome| outcome.state == state).count());
+    println!("junit_01.xml and e2e.log are in {}", directory.display());
+    println!(
+        "{passed} passed, {} failed, {skipped} skipped",
+        outcomes.len() - passed - skipped
+    );
+    (passed, skipped)
 }

@@ -17,8 +17,10 @@ use anyhow::{Context, Result};
 use layer::{Node, Tree};
 use layout::Layer;
 use recipe::{BaseRecipe, ImageRecipe, Recipes};
+use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Changes when this builder writes other bytes from the same packages.
 const BUILDER_VERSION: u32 = 1;
@@ -111,18 +113,32 @@ impl Builder<'_> {
 
     fn add_own_files(&self, image: &ImageRecipe, tree: &mut Tree) -> Result<()> {
         for file in &image.files {
-            let from = match (&file.from, &file.go) {
-                (Some(from), _) => match &file.module {
+            let from = match (&file.from, &file.go, &file.script) {
+                (Some(from), ..) => match &file.module {
                     Some(module) => go::folder(&self.recipes.directory, module)?.join(from),
                     None => self.recipes.directory.join(from),
                 },
-                (None, Some(package)) => self.compiled(package)?,
-                (None, None) => continue, // refused when the recipes were read
+                (None, Some(package), _) => self.compiled(package)?,
+                (None, None, Some(script)) => self.made_by(script)?,
+                (None, None, None) => continue, // refused when the recipes were read
             };
             let contents = std::fs::read(&from).with_context(|| format!("cannot read {}", from.display()))?;
             tree.insert(&file.to, Node::File(file.mode, contents));
         }
         Ok(())
+    }
+
+    /// What a script makes, once for each text of it.
+    fn made_by(&self, script: &str) -> Result<PathBuf> {
+        let script = self.recipes.directory.join(script);
+        let text = std::fs::read(&script).with_context(|| format!("cannot read {}", script.display()))?;
+        let made = self.directory.join(format!(".made-{:x}", Sha256::digest(text)));
+        if !made.is_file() {
+            system_packages::ensure(&[system_packages::Purpose::Source])?;
+            let scratch = Scratch::new(self.directory, "script")?;
+            command::output(Command::new("sh").arg(script).arg(&made).current_dir(&scratch.0))?;
+        }
+        Ok(made)
     }
 
     /// A Go program at the version that the module beside the recipes pins.

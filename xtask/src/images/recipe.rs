@@ -62,6 +62,8 @@ pub struct FileRecipe {
     pub module: Option<String>,
     /// The Go package that is compiled, at the version that `go.mod` in the recipe's directory pins.
     pub go: Option<String>,
+    /// A shell script beside the recipes that makes the file which its argument names.
+    pub script: Option<String>,
     /// Relative to the image's root.
     pub to: String,
     /// Permission bits.
@@ -107,9 +109,10 @@ impl Recipes {
                     image.name
                 );
             }
-            if let Some(file) = image.files.iter().find(|file| file.from.is_some() == file.go.is_some()) {
+            let sources = |file: &FileRecipe| file.from.iter().len() + file.go.iter().len() + file.script.iter().len();
+            if let Some(file) = image.files.iter().find(|file| sources(file) != 1) {
                 bail!(
-                    "the file {} of image {} needs either `from` or `go`",
+                    "the file {} of image {} needs either `from` or `go` or `script`",
                     file.to,
                     image.name
                 );
