@@ -94,8 +94,9 @@ impl Manager {
             "operation": if self.operation == Operation::Apply { "Apply" } else { "Update" },
             "apiVersion": self.api_version,
             "fieldsType": "FieldsV1",
-            "fieldsV1": fields,
         });
+        // Moved there: `json!` would copy them.
+        entry["fieldsV1"] = fields;
         for (name, text) in [("time", self.time), ("subresource", self.subresource)] {
             if !text.is_empty() {
                 entry[name] = text.into();

@@ -229,18 +229,20 @@ fn updated(
     ctx: &WriteContext<'_>,
 ) -> Result<Written, Status> {
     place(kind, old.at(&["metadata"]).text("namespace"), Some(old), &mut new)?;
-    let managers = new.at(&["metadata", "managedFields"]).clone();
+    // A client that sends an empty list resets ownership; anything else keeps what is stored.
+    let reset = new
+        .at(&["metadata", "managedFields"])
+        .as_array()
+        .is_some_and(Vec::is_empty);
     warnings.extend(update_decoded(kind, subresource, old, &mut new, ctx)?);
     if subresource.is_none() {
         warnings.extend(hints(kind, &new, Some(old), ctx));
     }
-    // A client that sends an empty list resets ownership; anything else keeps what is stored.
-    let reset = managers.as_array().is_some_and(Vec::is_empty);
     let metadata = object_mut(&mut new, "metadata");
     let stored = old.at(&["metadata", "managedFields"]);
     if reset || stored.is_null() {
         remove(metadata, "managedFields");
-    } else {
+    } else if metadata.get("managedFields") != Some(stored) {
         metadata["managedFields"] = stored.clone();
     }
     if !reset {
