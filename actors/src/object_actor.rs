@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use protocol::store::{ListRequest, ObjectStore, ReadError, StoreEvent};
-use protocol::{Cause, Key, Object, Revision};
+use protocol::{Cause, Key, Object, Resource, Revision};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -524,22 +524,27 @@ pub(crate) async fn read_all(
     Ok(found)
 }
 
-/// All pages of a list.
+/// Shows all objects of a resource as of a revision. One page of them is in memory at a time.
 pub(crate) async fn list_all(
     store: &dyn ObjectStore,
-    mut request: ListRequest,
-) -> Result<Vec<(Key, Arc<Object>)>, ReadError> {
-    const PAGE: usize = 2_000;
-    request.limit = PAGE;
-    let mut items = Vec::new();
+    resource: Resource,
+    at: Revision,
+    mut visit: impl FnMut(&Key, &Arc<Object>),
+) -> Result<(), ReadError> {
+    // Each page but the last costs a count of what follows it.
+    const PAGE: usize = 20_000;
+    let mut request = ListRequest {
+        limit: PAGE,
+        at: Some(at),
+        ..ListRequest::all(resource)
+    };
     loop {
         let page = store.list(request.clone()).await?;
-        request.at = Some(page.revision);
         request.after = page.items.last().map(|(key, _)| key.clone());
         let more = page.more && request.after.is_some();
-        items.extend(page.items);
+        page.items.iter().for_each(|(key, object)| visit(key, object));
         if !more {
-            return Ok(items);
+            return Ok(());
         }
     }
 }

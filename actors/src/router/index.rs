@@ -12,6 +12,7 @@ use protocol::{Header, Key, Object, Resource, Uid};
 use serde_json::Value;
 
 use super::entries::Entries;
+use super::headers;
 use super::labels::ByLabel;
 use super::selectors::{anchor, selector_of};
 use super::surroundings;
@@ -118,7 +119,7 @@ impl Index {
         self.entries.contains(key)
     }
 
-    /// The header of an object.
+    /// The header of an object. Of its fields it has a pod's node alone.
     pub fn header(&self, key: &Key) -> Option<&Header> {
         self.entries.get(key).map(|entry| &entry.header)
     }
@@ -146,7 +147,7 @@ impl Index {
         let is_told_of_others = former.is_some_and(|former| {
             has_other_configuration || (former.minds_pods, &former.selector) != (minds_pods, &selector)
         });
-        let header = object.header.clone();
+        let header = self.kept(&object.header);
         self.uids.insert(header.uid.clone(), key.clone());
         for owner in header.owners.iter() {
             self.dependents
@@ -195,6 +196,12 @@ impl Index {
         is_told_of_others
     }
 
+    /// What is kept of a header. Those of one owner are mostly alike.
+    fn kept(&self, header: &Header) -> Header {
+        let siblings = header.owners.first().and_then(|owner| self.dependents.get(&owner.uid));
+        headers::kept(header, siblings.and_then(|siblings| self.header(siblings.first()?)))
+    }
+
     /// A pod or an Event that was written again with the same owners and labels: only its header, and the pod's node, are new.
     /// Most writes of a busy cluster are such.
     fn refresh(&mut self, key: &Key, object: &Object) -> bool {
@@ -209,7 +216,8 @@ impl Index {
         if (&former.uid, &former.owners, &former.labels) != (&header.uid, &header.owners, &header.labels) {
             return false;
         }
-        let former = std::mem::replace(&mut entry.header, header.clone());
+        let kept = headers::kept(header, Some(former));
+        let former = std::mem::replace(&mut entry.header, kept);
         let (before, now) = (former.field(NODE_NAME), header.field(NODE_NAME));
         if key.resource.as_str() == PODS && before != now {
             take(&mut self.pods_by_node, before, key);
@@ -415,7 +423,9 @@ impl Index {
             _ => {}
         }
         // A custom kind may have a scale: whatever controls something is asked.
-        if kinds::row(resource).map_or_else(|| self.dependents.contains_key(&header.uid), |row| row.is_scaled) {
+        let is_scaled =
+            kinds::row(resource).map_or_else(|| self.dependents.contains_key(&header.uid), |row| row.is_scaled);
+        if is_scaled && (key.namespace.is_empty() || self.of_resource(BUDGETS, &key.namespace).next().is_some()) {
             slots.extend(self.budgets_over(key).cloned().map(Slot::own));
         }
         slots.extend(self.quotas_over(key).cloned().map(Slot::own));

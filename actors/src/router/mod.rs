@@ -8,6 +8,7 @@
 
 mod directory;
 mod entries;
+mod headers;
 pub mod index;
 mod labels;
 mod paths;
@@ -22,7 +23,7 @@ use std::time::Duration;
 use admission::Facts;
 use futures::StreamExt;
 use parking_lot::RwLock;
-use protocol::store::{Change, ListRequest, ObjectStore, ReadError, StoreEvent, WatchItem, WatchRequest};
+use protocol::store::{Change, ObjectStore, ReadError, StoreEvent, WatchItem, WatchRequest};
 use protocol::{Key, NodeName, Object, Revision};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use serde_json::json;
@@ -253,28 +254,24 @@ impl RouterState {
         let revision = self.store.revision().await?;
         let mut fresh = Index::default();
         for kind in api::kinds::stored_kinds() {
-            let mut request = ListRequest::all(kind.resource());
-            request.at = Some(revision);
             self.forget_facts(kind.resource().as_str());
-            let listed = match list_all(self.store.as_ref(), request).await {
+            let listed = list_all(self.store.as_ref(), kind.resource(), revision, |key, object| {
+                self.note_fact(key, object);
+                fresh.insert(key, object);
+            });
+            match listed.await {
                 Err(ReadError::Sealed { reason }) => {
                     // One lost key must not stop what is done for everything else.
                     tracing::error!(%reason, "objects cannot be decrypted: those of their kind are not looked after");
-                    Vec::new()
                 }
                 listed => listed?,
-            };
-            for (key, object) in listed {
-                self.note_fact(&key, &object);
-                fresh.insert(&key, &object);
             }
         }
         for resource in fresh.custom_resources() {
-            let mut request = ListRequest::all(resource);
-            request.at = Some(revision);
-            for (key, object) in list_all(self.store.as_ref(), request).await? {
-                fresh.insert(&key, &object);
-            }
+            list_all(self.store.as_ref(), resource, revision, |key, object| {
+                fresh.insert(key, object)
+            })
+            .await?;
         }
         self.open_watch(myself, revision).await?;
         self.scheduler.begin();

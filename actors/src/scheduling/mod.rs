@@ -21,9 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use protocol::store::{
-    Change, Committed, ListRequest, ObjectStore, Proposal, ProposeError, ReadError, Refusal, StoreEvent,
-};
+use protocol::store::{Change, Committed, ObjectStore, Proposal, ProposeError, ReadError, Refusal, StoreEvent};
 use protocol::{Cause, Resource, Revision, UnixMillis};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use rand::rngs::SmallRng;
@@ -304,11 +302,10 @@ impl SchedulerState {
         self.configure().await?;
         let mut desk = Desk::new(self.configuration.clone());
         for resource in Desk::resources() {
-            let mut request = ListRequest::all(*resource);
-            request.at = Some(revision);
-            for (key, object) in list_all(self.store.as_ref(), request).await? {
-                note_damage(desk.observe(&key, Some(&object)));
-            }
+            list_all(self.store.as_ref(), (*resource).into(), revision, |key, object| {
+                note_damage(desk.observe(key, Some(object)));
+            })
+            .await?;
         }
         self.desk = desk;
         self.loaded_at = Some(revision);
