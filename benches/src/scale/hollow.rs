@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
-use serde_json::{Value, json};
+use serde_json::json;
 use shell::client::Client;
 use tokio::sync::{mpsc, watch};
 
+use super::sighting::{Pod, Sighting};
 use super::{JSON, refused};
 use crate::node::NodeError;
 
@@ -164,7 +165,7 @@ async fn follow(
             buffer.extend_from_slice(&part);
             let mut from = 0;
             while let Some(length) = buffer[from..].iter().position(|byte| *byte == b'\n') {
-                let event: Value = serde_json::from_slice(&buffer[from..from + length]).unwrap_or_default();
+                let event: Sighting = serde_json::from_slice(&buffer[from..from + length]).unwrap_or_default();
                 from += length + 1;
                 note(&event, &mut known, &mut revision, &bound, &told);
             }
@@ -174,31 +175,30 @@ async fn follow(
 }
 
 fn note(
-    event: &Value,
+    event: &Sighting,
     known: &mut HashMap<String, bool>,
     revision: &mut String,
     bound: &mpsc::UnboundedSender<Bound>,
     told: &watch::Sender<(usize, Instant)>,
 ) {
-    let pod = &event["object"];
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let metadata = &pod["metadata"];
-    if let Some(newest) = metadata["resourceVersion"].as_str() {
+    let Pod { metadata, spec, status } = &event.object;
+    if let Some(newest) = metadata.resource_version {
         newest.clone_into(revision);
     }
-    if event["type"] == "BOOKMARK" || !text(&pod["spec"]["nodeName"]).starts_with("hollow-") {
+    if !spec.node_name.starts_with("hollow-") {
         return;
     }
-    let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
-    let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
-    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-    let is_ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
-    if event["type"] == "DELETED" {
+    let path = format!("/api/v1/namespaces/{}/pods/{}", metadata.namespace, metadata.name);
+    let is_ready = status
+        .conditions
+        .iter()
+        .any(|condition| (condition.r#type, condition.status) == ("Ready", "True"));
+    if event.r#type == "DELETED" {
         let was_ready = known.remove(&path) == Some(true);
         told.send_modify(|(ready, _)| *ready -= usize::from(was_ready));
         return;
     }
-    let is_leaving = !metadata["deletionTimestamp"].is_null();
+    let is_leaving = metadata.deletion_timestamp.is_some();
     let before = known.insert(path.clone(), is_ready);
     if before.is_none() || is_leaving {
         let _ = bound.send(Bound { path, is_leaving }); // nobody listens after the run

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)] // it measures a system that runs in real time
 
 pub mod hollow;
+mod sighting;
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -15,6 +16,8 @@ use crate::node::{Aim, Figure, NodeError};
 use crate::run::live::{api, cpu_seconds};
 use hollow::Hollow;
 
+/// After so long, actors that have nothing to do sleep.
+const ASLEEP: Duration = Duration::from_secs(40);
 const JSON: &str = "application/json";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
@@ -93,15 +96,15 @@ async fn fill(cluster: &Cluster, hollow: &mut Hollow, size: Size, pods: usize) -
         of(used, cpu),
         of(ours, own)
     );
-    let each = after.saturating_sub(before) as f64 / pods.max(1) as f64 / 1024.0;
+    let each = |resident: u64| resident.saturating_sub(before) as f64 / pods.max(1) as f64 / 1024.0;
+    tokio::time::sleep(ASLEEP).await;
+    let memory = format!(
+        "resident memory of the node process for each idle pod ({:.1} KiB when the last became Ready)",
+        each(after)
+    );
     Ok(vec![
         Figure::new(what, ended.as_secs_f64(), "s", Aim::AtMost(60.0)),
-        Figure::new(
-            "resident memory of the node process for each pod",
-            each,
-            "KiB",
-            Aim::AtMost(8.0),
-        ),
+        Figure::new(memory, each(resident_bytes(pid)), "KiB", Aim::AtMost(8.0)),
     ])
 }
 
@@ -125,8 +128,6 @@ fn deployment(number: usize, replicas: usize) -> Vec<u8> {
 
 /// Nothing happens, and the nodes' Leases are not renewed for a moment.
 async fn idle(cluster: &Cluster, hollow: &Hollow, time: Duration) -> Figure {
-    // What followed the last pod comes to its end.
-    tokio::time::sleep(time).await;
     hollow.rests.store(true, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let before = cpu_seconds(cluster.pid(0));
