@@ -66,6 +66,9 @@ const IN_GUEST: [(&str, &[&str]); 3] = [
     ("runtime_tests", &["oci_runtime", "another_runtime"]),
 ];
 
+/// The one of them whose node runs as if in a privileged container.
+const CONTAINED: &str = "apparmor";
+
 /// How many times as long as usual tests wait there: all is emulated.
 const PATIENCE: &str = "10";
 
@@ -222,7 +225,12 @@ fn build_guest(workspace: &Workspace, programs: Vec<Program>, test: &mut Command
             .map_or(&[][..], |(_, skipped)| skipped);
         let skipped = skipped.iter().flat_map(|name| ["--skip", name]);
         let words: Vec<&str> = ["--nocapture", "--test-threads=2"].into_iter().chain(skipped).collect();
-        job.push_str(&guest::run_tests(target, program.file(), program.directory(), &words));
+        let lines = guest::run_tests(target, program.file(), program.directory(), &words);
+        job.push_str(&if target == CONTAINED {
+            guest::contained(&lines)
+        } else {
+            lines
+        });
         files.push(program.file().to_owned());
     }
     // Programs that tests start by the path at which cargo has put them.

@@ -43,6 +43,29 @@ fn refused(operation: String, error: &dyn std::error::Error) -> RuntimeError {
     RuntimeError::Kernel { operation, reason }
 }
 
+/// In a container, what looks like the root of v2 is a group like any other, which hands no controller on while it has processes of its
+/// own. They move to a group beside the pods', under the same limits of the container. The machine's own root has no type, and stays as it is.
+fn vacate(root: &Path) -> Result<(), RuntimeError> {
+    /// Processes may start others while they are moved.
+    const ROUNDS_MAX: usize = 10;
+    if !root.join("cgroup.type").exists() {
+        return Ok(());
+    }
+    let beside = root.join("init");
+    for _ in 0..ROUNDS_MAX {
+        let pids = fs::read_to_string(root.join("cgroup.procs")).unwrap_or_default();
+        if pids.is_empty() {
+            break;
+        }
+        fs::create_dir_all(&beside)
+            .map_err(|error| refused(format!("mkdir of cgroup {}", beside.display()), &error))?;
+        for pid in pids.lines() {
+            let _ = fs::write(beside.join("cgroup.procs"), pid); // it may have ended
+        }
+    }
+    Ok(())
+}
+
 impl Group {
     fn directory(&self, hierarchy: &Hierarchy) -> PathBuf {
         hierarchy.root.join(&self.path)
@@ -107,13 +130,14 @@ impl Group {
         let Some(root) = here.first().map(|hierarchy| hierarchy.root.clone()) else {
             return Ok(());
         };
-        let mut level = root;
+        let mut level = root.clone();
         for component in Path::new(&self.path).components() {
             let control = level.join("cgroup.subtree_control");
             let enabled = fs::read_to_string(&control).unwrap_or_default();
             for hierarchy in &here {
                 let name = hierarchy.controller.name();
                 if !enabled.split_whitespace().any(|known| known == name) {
+                    vacate(&root)?;
                     fs::write(&control, format!("+{name}"))
                         .map_err(|error| refused(format!("+{name} in {}", control.display()), &error))?;
                 }

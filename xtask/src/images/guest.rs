@@ -164,6 +164,15 @@ pub fn run_tests(name: &str, program: &Path, folder: &Path, arguments: &[&str]) 
     )
 }
 
+/// Lines of a job that run others as if in a privileged container.
+pub fn contained(lines: &str) -> String {
+    format!(
+        "{}contained {}\n",
+        include_str!("guest/contained.sh"),
+        quoted(OsStr::new(lines))
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
