@@ -77,12 +77,13 @@ pub fn start_node(pods_max: usize) -> Result<Cluster, NodeError> {
     }
 }
 
-/// Measures an idle node, then single pods, then many at once.
+/// Measures an idle node, then single pods, then many at once, then as many with probes.
 pub async fn measure(cluster: Cluster, amounts: Amounts) -> Result<Vec<Figure>, NodeError> {
-    let mut figures = vec![idle(&cluster, amounts.idle).await?];
+    let mut figures = vec![load(&cluster, amounts.idle, "an idle node without pods", 0.3).await?];
     let mut scene = Scene::open(cluster).await?;
     figures.extend(scene.single(amounts.single).await?);
     figures.extend(scene.many(amounts.many).await?);
+    figures.push(scene.probed(amounts.idle).await?);
     Ok(figures)
 }
 
@@ -99,14 +100,15 @@ fn ran_ns(pid: u32) -> Result<u64, NodeError> {
     Ok(tasks.flatten().map(of).sum())
 }
 
-async fn idle(cluster: &Cluster, time: Duration) -> Result<Figure, NodeError> {
+/// The share of a core that the node takes when it is left alone.
+async fn load(cluster: &Cluster, time: Duration, what: &str, aim: f64) -> Result<Figure, NodeError> {
     tokio::time::sleep(SETTLE.min(time)).await;
     let (before, begun) = (ran_ns(cluster.pid(0))?, Instant::now());
     tokio::time::sleep(time).await;
     let ran = ran_ns(cluster.pid(0))?.saturating_sub(before);
     let share = ran as f64 / begun.elapsed().as_nanos() as f64 * 100.0;
-    let what = format!("an idle node without pods, over {} s", time.as_secs());
-    Ok(Figure::new(what, share, "% of a core", Aim::AtMost(0.3)))
+    let what = format!("{what}, over {} s", time.as_secs());
+    Ok(Figure::new(what, share, "% of a core", Aim::AtMost(aim)))
 }
 
 fn pod(name: &str) -> Value {
@@ -216,6 +218,37 @@ impl Scene {
             &mut times_ms,
             aims,
         ))
+    }
+
+    /// The pods that are there make room for as many that are asked by HTTP whether they live and are ready, each every ten seconds.
+    async fn probed(&mut self, time: Duration) -> Result<Figure, NodeError> {
+        let listed = self.clients[0]
+            .get(PODS)
+            .await
+            .map_err(|why| refused("the list of pods", why))?;
+        let count = listed["items"].as_array().map_or(0, Vec::len);
+        for number in 0..count {
+            self.remove(&format!("many-{number}")).await?;
+        }
+        self.until(Step::Gone, count).await?;
+        for number in 0..count {
+            let mut pod = pod(&format!("probed-{number}"));
+            let container = &mut pod["spec"]["containers"][0];
+            container["command"] = json!(["httpd", "-f", "-p", "8080", "-h", "/etc"]);
+            for probe in ["livenessProbe", "readinessProbe"] {
+                container[probe] = json!({"httpGet": {"port": 8080, "path": "/hosts"}});
+            }
+            let created = self.clients[0].request("POST", PODS, JSON, JSON, pod.to_string().into_bytes());
+            created.await.map_err(|why| refused("a pod with probes", why))?;
+        }
+        self.until(Step::Runs, count).await?;
+        load(
+            &self.cluster,
+            time,
+            &format!("a node with {count} pods that have two probes each"),
+            5.0,
+        )
+        .await
     }
 
     /// As many at once as were asked for and the node has addresses for.
