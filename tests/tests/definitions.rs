@@ -1,5 +1,5 @@
 //! CustomResourceDefinitions of known projects, as people install them: every folder is applied with kubectl, and an object of each
-//! kind is made from its schema, changed, listed and deleted. What the definitions cost the node is measured. The folders lie
+//! kind is made from its schema, changed, listed and deleted, with kubectl and with helm. What the definitions cost the node is measured. The folders lie
 //! in `ACTORIUM_DEFINITIONS`, or beside the repository in `shared/crds`; without them nothing runs. Runs only when it is named.
 
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use regex::Regex;
 use serde_json::{Map, Value, json};
 use tests::cluster::resident_bytes;
-use tests::{Cluster, Kubectl, wait_for};
+use tests::{Cluster, Helm, Kubectl, wait_for};
 
 /// What definitions may cost a node for good. Most of it is the store's: tables and a cache of what was written last, both bounded.
 const GROWTH_MIB_MAX: u64 = 100;
@@ -132,6 +132,48 @@ fn live(kubectl: &Kubectl, definition: &Value) {
     }
 }
 
+/// The same by a chart that has an object of each kind.
+fn live_in_a_chart(cluster: &Cluster, definitions: &[Value]) {
+    let chart = cluster.directory().join("chart");
+    std::fs::create_dir_all(chart.join("templates")).unwrap();
+    std::fs::write(chart.join("Chart.yaml"), "{apiVersion: v2, name: all, version: 1.0.0}").unwrap();
+    let mut resources = Vec::new();
+    for definition in definitions {
+        let mut versions = definition["spec"]["versions"]
+            .as_array()
+            .expect("it has versions")
+            .iter();
+        let Some(version) = versions.find(|version| version["served"] == true) else {
+            continue;
+        };
+        let (mut object, name) = (
+            object_of(definition, version),
+            definition["metadata"]["name"].as_str().unwrap(),
+        );
+        object["metadata"]["labels"] = json!({"by": "{{ .Values.by }}"});
+        std::fs::write(
+            chart.join(format!("templates/{name}.yaml")),
+            serde_norway::to_string(&object).unwrap(),
+        )
+        .unwrap();
+        resources.push(name);
+    }
+    let helm = Helm::new(&cluster.kubeconfig(0), &cluster.directory().join("helm"), "default");
+    let count = |selector: &str| {
+        cluster
+            .kubectl(0)
+            .run(&format!("get {} -l {selector} -o name", resources.join(",")))
+            .lines()
+            .count()
+    };
+    for verb in ["install", "upgrade"] {
+        helm.run(&format!("{verb} all {} --set by={verb}", chart.display()));
+        assert_eq!(count(&format!("by={verb}")), resources.len());
+    }
+    helm.run("uninstall all");
+    assert_eq!(count("by"), 0);
+}
+
 /// The resident memory of the node once it stays the same for a while. What its API makes once for all kinds is there.
 fn settled(cluster: &Cluster, kubectl: &Kubectl) -> u64 {
     kubectl.apply("{apiVersion: v1, kind: ConfigMap, metadata: {name: any}}");
@@ -168,6 +210,7 @@ fn definitions_of_known_projects_work_as_their_authors_wrote_them() {
     let definitions = kubectl.get("crd");
     let definitions = definitions["items"].as_array().expect("a list");
     definitions.iter().for_each(|definition| live(&kubectl, definition));
+    live_in_a_chart(&cluster, definitions);
     let used = settled(&cluster, &kubectl);
     // Another life of the process has none of what making them took.
     cluster.kill_node(0);
