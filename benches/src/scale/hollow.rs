@@ -112,30 +112,34 @@ async fn register(clients: &Arc<Vec<Client>>, count: usize) -> Result<(), NodeEr
 
 /// Renews every node's Lease until the program ends.
 async fn live(clients: Arc<Vec<Client>>, count: usize, rests: Arc<AtomicBool>) {
-    const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-    loop {
-        let begun = Instant::now();
-        for number in 0..count {
-            while rests.load(Ordering::Relaxed) {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            let name = name(number);
-            let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
-            let spec = json!({"holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": now});
-            let patch = json!({"spec": spec}).to_string().into_bytes();
-            let client = &clients[number % clients.len()];
-            let path = format!("{LEASES}/{name}");
-            if client.request("PATCH", &path, MERGE_PATCH, JSON, patch).await.is_err() {
-                let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}, "spec": spec});
-                // One that fails is renewed with the next round.
-                let _ = client
-                    .request("POST", LEASES, JSON, JSON, lease.to_string().into_bytes())
-                    .await;
-            }
-            // Spread over the time that they have.
-            let due = begun + LIVES.mul_f64((number + 1) as f64 / count as f64);
-            tokio::time::sleep_until(due.into()).await;
+    // Spread over the time that they have.
+    let mut turns = tokio::time::interval(LIVES / count as u32);
+    for number in (0..count).cycle() {
+        while rests.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            turns.reset();
         }
+        turns.tick().await;
+        // No node waits for another, or all would count as lost when answers are slow.
+        tokio::spawn(renew(Arc::clone(&clients), number));
+    }
+}
+
+async fn renew(clients: Arc<Vec<Client>>, number: usize) {
+    const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    let name = name(number);
+    let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
+    let spec = json!({"holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": now});
+    let patch = json!({"spec": spec}).to_string().into_bytes();
+    let client = &clients[number % clients.len()];
+    let path = format!("{LEASES}/{name}");
+    if client.request("PATCH", &path, MERGE_PATCH, JSON, patch).await.is_err() {
+        let lease =
+            json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}, "spec": spec});
+        // One that fails is renewed with the next round.
+        let _ = client
+            .request("POST", LEASES, JSON, JSON, lease.to_string().into_bytes())
+            .await;
     }
 }
 
