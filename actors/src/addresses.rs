@@ -105,20 +105,18 @@ impl Ipv4Range {
             first: self.first,
             prefix,
         };
-        loop {
-            // Sorted by their first address, so that a part is compared only with those at and before it.
-            match taken.iter().find(|other| other.overlaps(&part)) {
-                None => return Ok(part),
-                Some(other) => {
-                    let end = (u64::from(other.first) + other.len()).max(u64::from(part.first) + part.len());
-                    let next = end.next_multiple_of(part.len());
-                    if next + part.len() > u64::from(self.first) + self.len() {
-                        return Err(full);
-                    }
-                    part.first = next as u32;
+        // Sorted by their first address: what was passed overlaps no later part.
+        for other in taken {
+            if other.overlaps(&part) {
+                let end = (u64::from(other.first) + other.len()).max(u64::from(part.first) + part.len());
+                let next = end.next_multiple_of(part.len());
+                if next + part.len() > u64::from(self.first) + self.len() {
+                    return Err(full);
                 }
+                part.first = next as u32;
             }
         }
+        Ok(part)
     }
 }
 

@@ -96,7 +96,12 @@ impl ObjectKind for PodCidrs {
 
     fn decide(&mut self, _: UnixMillis, _: Event, effects: &mut Effects) {
         let parse = |(_, node): &(Arc<Object>, reading::Node)| Ipv4Range::parse(&node.spec.pod_cidr).ok();
-        let mut taken: BTreeSet<Ipv4Range> = self.nodes.values().filter_map(parse).collect();
+        let mut taken: BTreeSet<Ipv4Range> = self
+            .nodes
+            .values()
+            .filter(|(_, node)| !node.spec.pod_cidr.is_empty())
+            .filter_map(parse)
+            .collect();
         let mut group = Vec::new();
         let needy = self
             .nodes
