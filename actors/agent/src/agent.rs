@@ -427,7 +427,8 @@ impl AgentState {
         let uid = object.header.uid.clone();
         self.note_references(&uid, &pod);
         self.arguments.shared.table.memory.keep_object(object);
-        let pod = Arc::new(pod);
+        // A list that was read has room for four containers or volumes, of some KiB each; its copy for as many as there are.
+        let pod = Arc::new(pod.clone());
         if let Some(slot) = self.arguments.shared.table.slot(&uid) {
             *slot.latest.lock() = Arc::clone(&pod);
             *slot.cause.lock() = cause;

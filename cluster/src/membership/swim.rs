@@ -252,7 +252,10 @@ impl Swim {
     /// When `advance` is to be called next, in elapsed time.
     pub fn deadline(&self) -> Duration {
         let timer = self.effects.timers.peek().map_or(Duration::MAX, |pending| pending.at);
-        timer.min(self.next_tick).saturating_add(self.stalled)
+        // A cluster of one has nobody to suspect or to call on.
+        let is_alone = self.known.is_empty() && self.foca.num_members() == 0;
+        let tick = if is_alone { Duration::MAX } else { self.next_tick };
+        timer.min(tick).saturating_add(self.stalled)
     }
 
     /// Calls on members by name and address, to be let into their midst.

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use protocol::{Key, Object};
+use protocol::{Key, Object, Revision};
 
 /// Bytes of bodies that are kept. The bodies are shared with whoever else has the object.
 const BYTES_MAX: usize = 8 << 20;
@@ -17,8 +17,8 @@ const OVERHEAD_BYTES: usize = 512;
 #[derive(Default)]
 pub(crate) struct Recent {
     objects: HashMap<Key, Arc<Object>>,
-    /// In the order of their writes. An object that was written again since is not the one in `objects` any more.
-    order: VecDeque<(Key, Arc<Object>)>,
+    /// The writes in their order, with their sizes. An object that was written again since is not the one in `objects` any more.
+    order: VecDeque<(Key, Revision, usize)>,
     bytes: usize,
 }
 
@@ -36,16 +36,17 @@ impl Recent {
         };
         self.bytes += size(object);
         self.objects.insert(key.clone(), Arc::clone(object));
-        self.order.push_back((key.clone(), Arc::clone(object)));
+        self.order
+            .push_back((key.clone(), object.header.revision, size(object)));
         while self.bytes > BYTES_MAX {
-            let Some((key, object)) = self.order.pop_front() else {
+            let Some((key, revision, bytes)) = self.order.pop_front() else {
                 return;
             };
-            self.bytes -= size(&object);
+            self.bytes -= bytes;
             if self
                 .objects
                 .get(&key)
-                .is_some_and(|current| Arc::ptr_eq(current, &object))
+                .is_some_and(|current| current.header.revision == revision)
             {
                 self.objects.remove(&key);
             }
@@ -60,7 +61,7 @@ fn size(object: &Object) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::{Draft, Revision};
+    use protocol::Draft;
 
     fn object(revision: u64, bytes: usize) -> Arc<Object> {
         let value = serde_json::json!({"metadata": {"uid": "u"}, "data": "x".repeat(bytes)});

@@ -40,9 +40,10 @@ enum KeepError {
 pub(super) async fn run(aggregation: Arc<Aggregation>, surroundings: Surroundings) {
     // Or the APIServices of custom kinds would seem to be there for nothing.
     surroundings.custom.loaded().await;
+    let mut in_order = None;
     loop {
         if (surroundings.leads)()
-            && let Err(error) = lead(&aggregation, &surroundings).await
+            && let Err(error) = lead(&aggregation, &surroundings, &mut in_order).await
         {
             tracing::debug!(%error, "the APIServices are looked at again later");
         }
@@ -61,21 +62,30 @@ pub(super) async fn run(aggregation: Arc<Aggregation>, surroundings: Surrounding
             }
         }
         tokio::select! {
-            () = aggregation.registry.changed.notified() => {}
+            () = aggregation.registry.changed.notified() => in_order = None,
             () = tokio::time::sleep(PERIOD) => {}
         }
     }
 }
 
-/// What the leader alone does.
-async fn lead(aggregation: &Aggregation, surroundings: &Surroundings) -> Result<(), KeepError> {
+/// What the leader alone does. `in_order` are the groups and versions of custom kinds for which nothing was left to do, as long as no
+/// APIService has changed since.
+async fn lead(
+    aggregation: &Aggregation,
+    surroundings: &Surroundings,
+    in_order: &mut Option<Vec<(&'static str, &'static str)>>,
+) -> Result<(), KeepError> {
     let store = aggregation.store.as_ref();
     let served = surroundings.custom.kinds().rows();
     let served: Vec<(&str, &str)> = served.iter().map(|row| (row.group, row.version)).collect();
-    let present = values(store, API_SERVICES).await?;
-    let known: Vec<Value> = present.iter().map(|(_, value)| value.clone()).collect();
-    for step in steps(&known, &wanted(&served)) {
-        carry_out(store, step, surroundings).await?;
+    if in_order.as_ref() != Some(&served) {
+        let present = values(store, API_SERVICES).await?;
+        let known: Vec<Value> = present.iter().map(|(_, value)| value.clone()).collect();
+        let steps = steps(&known, &wanted(&served));
+        *in_order = steps.is_empty().then_some(served);
+        for step in steps {
+            carry_out(store, step, surroundings).await?;
+        }
     }
     publish(aggregation, surroundings).await
 }
