@@ -284,6 +284,27 @@ fn uninstall(s: &Stage) {
     assert_eq!(s.names("secrets"), Vec::<String>::new(), "no release is left");
 }
 
+/// Another chart (`workloads/`): a StatefulSet whose data outlive every change, a DaemonSet, and a Job as a hook.
+fn workloads(stage: &Stage) {
+    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/helm/workloads");
+    let kubectl = |words: &str| stage.kubectl.run(&format!("-n {} {words}", stage.namespace));
+    for (change, versions) in [
+        (format!("install all {chart} --set version=a"), "a"),
+        (format!("upgrade all {chart} --set version=b"), "a\nb"),
+        ("rollback all 1".to_owned(), "a\nb\na"),
+    ] {
+        stage.helm.run(&format!("{change} --wait"));
+        assert_eq!(kubectl("logs job/migrate").trim(), versions);
+        let version = versions.lines().last().unwrap();
+        assert!(kubectl("exec daemonset/collector -- env").contains(&format!("VERSION={version}")));
+    }
+    stage.helm.run("uninstall all --wait");
+    assert_eq!(
+        stage.names("statefulsets,daemonsets,pvc"),
+        ["persistentvolumeclaim/data-db-0"]
+    );
+}
+
 #[test]
 fn the_unmodified_helm_installs_upgrades_and_removes_a_chart() {
     let cluster = Cluster::start(21, 1);
@@ -299,6 +320,7 @@ fn the_unmodified_helm_installs_upgrades_and_removes_a_chart() {
         ("custom", custom),
         ("uninstall", uninstall),
         ("kinds again", kinds_again),
+        ("workloads", workloads),
     ];
     for (name, step) in steps {
         let begun = std::time::Instant::now();
