@@ -27,6 +27,7 @@ mod edits;
 mod fs_group;
 mod growth;
 mod keeper;
+mod local;
 mod loops;
 mod programs;
 mod quota;

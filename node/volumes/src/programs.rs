@@ -25,7 +25,12 @@ pub(crate) async fn run<S: AsRef<OsStr>>(
     let output = match tokio::time::timeout(LIMIT, command.output()).await {
         Err(_) => return Err(format!("{program} did not end within {} seconds", LIMIT.as_secs())),
         Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(format!("this machine has no program {program}: install util-linux"));
+            let package = if program.starts_with("mkfs.") {
+                "the tools of that file system"
+            } else {
+                "util-linux"
+            };
+            return Err(format!("this machine has no program {program}: install {package}"));
         }
         Ok(output) => output.map_err(|error| format!("{program} cannot be run: {error}"))?,
     };

@@ -14,6 +14,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::disks::Place;
 use crate::edits::{self, Edit};
+use crate::local::Mounting;
 use crate::programs::{self, run};
 use crate::records::Record;
 use crate::release::{is_mounted, unmount};
@@ -45,14 +46,18 @@ impl Shared {
                 }
             }
             Way::Path { path, kind, is_block } => {
+                let has_local_files = kind == LOCAL && !is_block;
                 let (kind, as_block) = (kind.clone(), *is_block);
                 let checked = self
                     .asking
                     .ask(path, programs::LIMIT, move |path| Ok(check_path(path, &kind, as_block)));
                 let unanswered =
                     |error: io::Error| failed(format!("path \"{}\" cannot be used: {error}", path.display()));
-                checked.await.map_err(unanswered)??;
-                (path.clone(), *is_block)
+                let is_disk = checked.await.map_err(unanswered)??;
+                match has_local_files {
+                    true => (self.local_files(pod, wanted, path, is_disk).await?, false),
+                    false => (path.clone(), *is_block),
+                }
             }
             Way::Nfs { from, options } => {
                 let target = self.mount_point(&pod.uid, &wanted.name);
@@ -67,6 +72,30 @@ impl Shared {
             group: None,
         };
         Ok((published, way.takes_group() && !wanted.read_only))
+    }
+
+    /// Where the files of a local volume are for a pod.
+    async fn local_files(
+        &self,
+        pod: &PodIdentity,
+        wanted: &WantedVolume,
+        path: &Path,
+        is_disk: bool,
+    ) -> Result<PathBuf, VolumeError> {
+        let Source::Persistent { volume, .. } = &wanted.source else {
+            return Err(failed("a local volume has a PersistentVolume"));
+        };
+        let Some(mounting) = Mounting::of(volume, is_disk) else {
+            return Ok(path.to_owned());
+        };
+        // Two pods must not both find it blank.
+        let _turn = self.volumes.take(path.display().to_string()).await;
+        let target = self.mount_point(&pod.uid, &wanted.name);
+        if !is_mounted(&target).await? {
+            let mounted = mounting.mount(path, &target, wanted.read_only).await;
+            mounted.map_err(|why| failed(format!("MountVolume.MountDevice failed for {}: {why}", path.display())))?;
+        }
+        Ok(target)
     }
 
     /// A volume of this node's disk. The first time it is made, and its object is told before a pod can write to it.
@@ -175,7 +204,7 @@ impl Shared {
     /// Takes a volume of a pod away.
     pub(crate) async fn take_away(&self, pod: &Uid, name: &str, record: &Record) -> Result<(), VolumeError> {
         match &record.way {
-            Way::Path { .. } | Way::Disk { is_block: false, .. } => Ok(()),
+            Way::Disk { is_block: false, .. } => Ok(()),
             Way::Disk { handle, .. } => {
                 let _turn = self.volumes.take(handle.clone()).await;
                 let is_it = |way: &Way| matches!(way, Way::Disk { handle: other, .. } if other == handle);
@@ -187,7 +216,7 @@ impl Shared {
                     None => Ok(()),
                 }
             }
-            Way::Nfs { .. } => {
+            Way::Nfs { .. } | Way::Path { .. } => {
                 let target = self.mount_point(pod, name);
                 unmount(&target).await?;
                 if let Err(error) = tokio::fs::remove_dir(&target).await
@@ -237,8 +266,8 @@ fn of_file_system(path: &Path) -> Option<VolumeUsage> {
     })
 }
 
-/// Checks a path of the node, or makes it where its type asks for that.
-fn check_path(path: &Path, kind: &str, is_block: bool) -> Result<(), VolumeError> {
+/// Checks a path of the node, or makes it where its type asks for that. Says whether it is a disk.
+fn check_path(path: &Path, kind: &str, is_block: bool) -> Result<bool, VolumeError> {
     if !path.is_absolute() {
         return Err(failed(format!("path {} must be absolute", path.display())));
     }
@@ -248,11 +277,12 @@ fn check_path(path: &Path, kind: &str, is_block: bool) -> Result<(), VolumeError
         {
             // Without a type as well: container runtimes do so.
             return fs::create_dir_all(path)
+                .map(|()| false)
                 .map_err(|error| failed(format!("hostPath {} cannot be made: {error}", path.display())));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound && kind == "FileOrCreate" => {
             return fs::File::create_new(path)
-                .map(drop)
+                .map(|_| false)
                 .map_err(|error| failed(format!("hostPath {} cannot be made: {error}", path.display())));
         }
         Err(error) => return Err(failed(format!("path \"{}\" cannot be used: {error}", path.display()))),
@@ -261,7 +291,8 @@ fn check_path(path: &Path, kind: &str, is_block: bool) -> Result<(), VolumeError
     let wanted = match kind {
         _ if is_block => found.is_block_device(),
         "" => true,
-        "Directory" | "DirectoryOrCreate" | LOCAL => found.is_dir(),
+        "Directory" | "DirectoryOrCreate" => found.is_dir(),
+        LOCAL => found.is_dir() || found.is_block_device(),
         "File" | "FileOrCreate" => found.is_file(),
         "Socket" => found.is_socket(),
         "CharDevice" => found.is_char_device(),
@@ -270,7 +301,7 @@ fn check_path(path: &Path, kind: &str, is_block: bool) -> Result<(), VolumeError
     };
     let expected = match kind {
         _ if is_block => "a block device",
-        LOCAL => "a directory: a disk has to be formatted and mounted first, or be used with volumeMode Block",
+        LOCAL => "a directory or a disk",
         other => other,
     };
     let refusal = || {
@@ -279,7 +310,7 @@ fn check_path(path: &Path, kind: &str, is_block: bool) -> Result<(), VolumeError
             path.display()
         ))
     };
-    wanted.then_some(()).ok_or_else(refusal)
+    wanted.then_some(found.is_block_device()).ok_or_else(refusal)
 }
 
 async fn mount(from: &str, target: &Path, options: &[String]) -> Result<(), VolumeError> {
