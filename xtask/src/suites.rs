@@ -128,7 +128,9 @@ pub fn run(workspace: &Workspace, arguments: &TestArguments) -> Result<()> {
     }
     let mut programs = programs::built(workspace, &selection)?;
     if arguments.suite.as_deref() == Some(CGROUP2) {
-        programs = build_guest(workspace, programs, &mut test)?;
+        programs = build_guest(workspace, programs, arguments.filter.as_deref(), &mut test)?;
+        // The filter is about the tests that run there.
+        words.drain(..arguments.filter.iter().len());
     }
     programs::run(programs, &test, &words)?;
     if arguments.suite.is_none() {
@@ -201,10 +203,17 @@ fn equip(workspace: &Workspace, suite: &str, test: &mut Command) -> Result<()> {
 }
 
 /// Gives the machine of the suite `cgroup2` the programs that run there, and returns the others.
-fn build_guest(workspace: &Workspace, programs: Vec<Program>, test: &mut Command) -> Result<Vec<Program>> {
-    let (here, there): (Vec<_>, Vec<_>) = programs
+fn build_guest(
+    workspace: &Workspace,
+    programs: Vec<Program>,
+    filter: Option<&str>,
+    test: &mut Command,
+) -> Result<Vec<Program>> {
+    let (here, mut there): (Vec<_>, Vec<_>) = programs
         .into_iter()
         .partition(|program| program.name().ends_with(&format!("/{CGROUP2}")));
+    // The short ones first.
+    there.sort_by_key(|program| IN_GUEST.iter().position(|(name, _)| program.name().ends_with(name)));
     let mut job = format!("export ACTORIUM_PATIENCE={PATIENCE}\n");
     let mut files = Vec::new();
     for (name, value) in test.get_envs().filter_map(|(name, value)| Some((name, value?))) {
@@ -224,7 +233,11 @@ fn build_guest(workspace: &Workspace, programs: Vec<Program>, test: &mut Command
             .find(|(name, _)| *name == target)
             .map_or(&[][..], |(_, skipped)| skipped);
         let skipped = skipped.iter().flat_map(|name| ["--skip", name]);
-        let words: Vec<&str> = ["--nocapture", "--test-threads=2"].into_iter().chain(skipped).collect();
+        let words: Vec<&str> = ["--nocapture", "--test-threads=2"]
+            .into_iter()
+            .chain(skipped)
+            .chain(filter)
+            .collect();
         let lines = guest::run_tests(target, program.file(), program.directory(), &words);
         job.push_str(&if target == CONTAINED {
             guest::contained(&lines)

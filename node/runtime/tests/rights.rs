@@ -44,7 +44,7 @@ async fn a_seccomp_profile_of_the_node_is_applied_or_refused() {
         ],
     });
     fs::write(folder.join("team/no-mkdir.json"), profile.to_string()).unwrap();
-    let script = "mkdir /x; kill -12 $$; trap 'echo usr1' 10; kill -10 $$; unshare -m true && echo unfiltered; \
+    let script = "mkdir /x; kill -12 $$; trap 'echo usr1' 10; kill -10 $$; unshare -u true && echo unfiltered; \
                   cat /proc/self/status";
     for no_new_privileges in [false, true] {
         let mut spec = container("main", script);

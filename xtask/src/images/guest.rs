@@ -7,7 +7,7 @@ use super::layer::{Node, Tree};
 use super::{Scratch, debian, programs};
 use crate::command;
 use crate::system_packages::{self, Purpose};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// What the programs of a node and its tests need, and the C++ library that RocksDB does.
-const PACKAGES: [&str; 11] = [
+const PACKAGES: [&str; 12] = [
     "apparmor",
     "bash",
     "busybox-static",
@@ -26,6 +26,7 @@ const PACKAGES: [&str; 11] = [
     "libstdc++6",
     "mount",
     "nftables",
+    "tar",
     "util-linux",
 ];
 
@@ -47,15 +48,8 @@ const WITHOUT: [&str; 14] = [
     "util-linux-extra",
 ];
 
-/// The modules by which the kernel has its disk, each after those that it needs.
-const DISK_MODULES: [&str; 6] = [
-    "virtio_ring",
-    "virtio",
-    "virtio_pci_legacy_dev",
-    "virtio_pci_modern_dev",
-    "virtio_pci",
-    "virtio_blk",
-];
+/// The module by which the kernel has its disk.
+const DISK_MODULE: &str = "virtio_blk.ko.xz";
 
 /// Room for what the tests write.
 const DISK_SIZE: &str = "6G";
@@ -76,15 +70,7 @@ pub fn build<'f>(directory: &Path, files: impl IntoIterator<Item = &'f Path>, jo
 
     let root = Scratch::new(directory, "root")?;
     tree.unpack(&root.0)?;
-    let modules = Command::new("busybox")
-        .arg("depmod")
-        .arg("-b")
-        .arg(&root.0)
-        .arg(&version)
-        .status();
-    if !modules.context("busybox could not be started")?.success() {
-        bail!("busybox found no modules of the kernel {version}");
-    }
+    command::run(Command::new("chroot").arg(&root.0).args(["/usr/sbin/depmod", &version]))?;
     for file in files {
         let place = root.0.join(file.strip_prefix("/").unwrap_or(file));
         std::fs::create_dir_all(place.parent().context("a file has a folder")?)?;
@@ -101,7 +87,17 @@ pub fn build<'f>(directory: &Path, files: impl IntoIterator<Item = &'f Path>, jo
 }
 
 fn packages(directory: &Path) -> Result<Tree> {
-    let kernel = format!("linux-image-cloud-{}", debian::architecture()?);
+    // Debian 12's usual kernel is too old for pods with users of their own; later releases have no other.
+    let architecture = debian::architecture()?;
+    let newer = format!("linux-image-6.12-cloud-{architecture}");
+    let is_there = command::capture(Command::new("apt-cache").args(["show", &newer]))?
+        .status
+        .success();
+    let kernel = if is_there {
+        newer
+    } else {
+        format!("linux-image-cloud-{architecture}")
+    };
     let wanted: Vec<String> = PACKAGES.iter().map(ToString::to_string).chain([kernel]).collect();
     let without = WITHOUT.map(str::to_owned);
     let packages: BTreeSet<String> = debian::closure(&wanted, &without)?;
@@ -123,13 +119,11 @@ fn initramfs(tree: &Tree, version: &str, directory: &Path) -> Result<()> {
     let busybox = tree.node("usr/bin/busybox").context("busybox has no program")?;
     small.insert("bin/busybox", busybox.clone());
     let modules = format!("usr/lib/modules/{version}/");
-    for (at, name) in DISK_MODULES.iter().enumerate() {
-        let (_, module) = tree
-            .files(&modules)
-            .find(|(path, _)| path.ends_with(&format!("/{name}.ko")))
-            .with_context(|| format!("the kernel {version} has no module {name}.ko"))?;
-        small.insert(&format!("modules/{at}-{name}.ko"), Node::File(0o644, module.to_vec()));
-    }
+    let (_, module) = tree
+        .files(&modules)
+        .find(|(path, _)| path.ends_with(DISK_MODULE))
+        .with_context(|| format!("the kernel {version} has no module {DISK_MODULE}"))?;
+    small.insert("disk.ko.xz", Node::File(0o644, module.to_vec()));
     let root = Scratch::new(directory, "initramfs")?;
     small.unpack(&root.0)?;
     let file = std::fs::File::create(directory.join("initramfs"))?;

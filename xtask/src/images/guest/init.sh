@@ -16,6 +16,13 @@ for number in 0:stdin 1:stdout 2:stderr; do ln -s /proc/self/fd/${number%:*} /de
 mkdir -p /run/netns
 ip link set lo up
 hostname guest
+echo guest > /etc/hostname
+echo "127.0.0.1 localhost guest" > /etc/hosts
+echo ID=debian > /etc/os-release
+touch /etc/resolv.conf
+mkdir -p /mnt /var
+rm -rf /var/run
+ln -s /run /var/run
 # What a machine has loaded by the time that a service starts. Others come when the kernel asks for them.
 for module in overlay bridge veth nf_tables; do modprobe $module; done
 echo "guest: up"
