@@ -69,13 +69,13 @@ pub(crate) fn create_bridge(name: &str, gateway: Ipv4Addr, mtu: u32) -> Request 
 }
 
 /// Brings an existing bridge into the wanted state.
-pub(crate) fn repair_bridge(index: u32, gateway: Ipv4Addr, mtu: u32) -> Request {
-    let message = LinkUnspec::new_with_index(index)
-        .address(mac_of(gateway).to_vec())
-        .mtu(mtu)
-        .up()
-        .build();
-    Request::new(RouteNetlinkMessage::SetLink(message), 0)
+pub(crate) fn repair_bridge(bridge: &LinkFacts, gateway: Ipv4Addr, mtu: u32) -> Request {
+    let mut message = LinkUnspec::new_with_index(bridge.index).mtu(mtu).up();
+    // Setting it, even to what it is, makes the kernel forget all neighbours: until they are tied again, any pod can claim their addresses.
+    if bridge.mac != mac_of(gateway) {
+        message = message.address(mac_of(gateway).to_vec());
+    }
+    Request::new(RouteNetlinkMessage::SetLink(message.build()), 0)
 }
 
 /// Gives a link an address. Succeeds if it has it.
@@ -303,6 +303,7 @@ pub(crate) struct LinkFacts {
     pub(crate) name: String,
     pub(crate) controller: Option<u32>,
     pub(crate) mtu: u32,
+    pub(crate) mac: Vec<u8>,
     /// Whether frames pass: up, and with a carrier that the kernel has taken note of.
     pub(crate) operational: bool,
 }
@@ -324,11 +325,16 @@ pub(crate) fn link_facts(message: &RouteNetlinkMessage) -> Option<LinkFacts> {
         LinkAttribute::Mtu(mtu) => Some(*mtu),
         _ => None,
     });
+    let mac = link.attributes.iter().find_map(|attribute| match attribute {
+        LinkAttribute::Address(mac) => Some(mac.clone()),
+        _ => None,
+    });
     Some(LinkFacts {
         index: link.header.index,
         name,
         controller,
         mtu: mtu.unwrap_or_default(),
+        mac: mac.unwrap_or_default(),
         operational: link.attributes.contains(&LinkAttribute::OperState(State::Up)),
     })
 }

@@ -213,12 +213,16 @@ impl Plant {
             .iter()
             .map(|(address, pod)| (link::host_interface(pod), address));
         let known: BTreeMap<String, Ipv4Addr> = known.collect();
-        for lost in self.pod_links()? {
-            let Some(address) = known.get(&lost.name) else { continue };
-            if lost.controller != Some(self.bridge_index) {
-                let action = format!("put {} back on the bridge", lost.name);
-                self.send_all(link::adopt_port(&lost.name, self.bridge_index), &action, None)?;
-                self.tie_address(*address, &lost.name)?;
+        for port in self.pod_links()? {
+            let Some(address) = known.get(&port.name) else { continue };
+            if port.controller != Some(self.bridge_index) {
+                let action = format!("put {} back on the bridge", port.name);
+                self.send_all(link::adopt_port(&port.name, self.bridge_index), &action, None)?;
+            }
+            match self.tie_to(*address, &port) {
+                // It has gone with its pod meanwhile.
+                Err(_) if self.find_link(&port.name)?.is_none() => {}
+                tied => tied?,
             }
         }
         Ok(())
@@ -244,7 +248,7 @@ impl Plant {
             self.config.pod_cidr.prefix_len()
         );
         let requests = vec![
-            link::repair_bridge(bridge.index, self.gateway, mtu),
+            link::repair_bridge(&bridge, self.gateway, mtu),
             link::add_address(bridge.index, self.gateway, self.config.pod_cidr.prefix_len()),
             link::service_route(bridge.index, self.config.service_cidr, self.gateway, route::PROTOCOL),
         ];
@@ -370,8 +374,12 @@ impl Plant {
                 name: host_interface.to_owned(),
                 consequence: "it was made a moment ago".to_owned(),
             })?;
+        self.tie_to(address, &port)
+    }
+
+    fn tie_to(&mut self, address: Ipv4Addr, port: &LinkFacts) -> Result<(), NetworkError> {
         let ties = link::tie_address(address, self.bridge_index, port.index);
-        self.send_all(ties, &format!("tie {address} to {host_interface}"), None)
+        self.send_all(ties, &format!("tie {address} to {}", port.name), None)
     }
 
     /// The kernel takes note of a carrier a little later than it is there, and until then the bridge drops what the pod sends:

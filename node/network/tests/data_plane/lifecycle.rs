@@ -128,6 +128,24 @@ async fn connections_survive_a_restart_and_changes_of_other_services() {
 }
 
 #[tokio::test]
+async fn a_repair_unties_no_address_and_ties_those_that_others_have_untied() {
+    let node = Node::new(1);
+    let network = node.open();
+    let _pod = Pod::on(&network, "pod").await;
+    let ip = |words: &str| node.namespace.sh("ip", words).1;
+    let tied = || ip("neigh show dev act0 nud permanent").lines().count();
+    // Nobody would tie this one again.
+    ip("neigh add 192.0.2.9 lladdr 0a:00:00:00:00:09 dev act0");
+    network.repair().await.unwrap();
+    assert_eq!(tied(), 2);
+
+    ip("link set act0 address 0a:00:00:00:00:01");
+    assert_eq!(tied(), 0);
+    network.repair().await.unwrap();
+    assert_eq!(tied(), 1);
+}
+
+#[tokio::test]
 async fn damage_by_others_is_repaired() {
     let node = Node::new(1);
     let network = node.open();
