@@ -32,6 +32,9 @@ const INSTALL_DEADLINE: Duration = Duration::from_secs(60);
 /// Waits between attempts at a peer that does not answer.
 const BACKOFF_MS: [u64; 4] = [50, 100, 200, 400];
 
+/// The wait after a snapshot that did not arrive: openraft sends the next one at once.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(200);
+
 /// Why a peer gave no usable answer.
 #[derive(Debug, thiserror::Error)]
 enum PeerError {
@@ -202,7 +205,13 @@ impl RaftNetwork<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        let send = std::pin::pin!(self.send_snapshot(vote, &snapshot));
+        let send = std::pin::pin!(async {
+            let sent = self.send_snapshot(vote, &snapshot).await;
+            if sent.is_err() {
+                tokio::time::sleep(SNAPSHOT_PAUSE).await;
+            }
+            sent
+        });
         match select(send, std::pin::pin!(cancel)).await {
             Either::Left((sent, _)) => Ok(SnapshotResponse { vote: sent? }),
             Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),

@@ -196,3 +196,27 @@ async fn acknowledged_writes_survive_and_reads_are_never_stale() {
     }
     cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_away_is_offered_its_snapshot_with_pauses() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new(directory.path());
+    cluster.configure = |config| config.retention.log_entries = 8;
+    cluster.form(3).await;
+    cluster.stop(3).await;
+    let leader = &cluster.nodes[&cluster.leader().await];
+    for number in 0..30 {
+        leader
+            .client
+            .propose(put(&key("a"), Precondition::None, number))
+            .await
+            .unwrap();
+    }
+    wait_for("the log to be purged", || leader.consensus.progress().purged > 20).await;
+
+    let calls = || cluster.mesh.calls(&name(3), protocol::transport::Purpose::Consensus);
+    let (before, begun) = (calls(), Instant::now());
+    wait_for("more attempts", || calls() > before + 20).await;
+    assert!(begun.elapsed() > Duration::from_secs(1), "{:?}", begun.elapsed());
+    cluster.stop_all().await;
+}

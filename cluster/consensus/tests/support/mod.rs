@@ -30,8 +30,8 @@ struct Wires {
     delay_ms_max: AtomicU32,
     /// Says which are lost, and how late the others are.
     dice: Mutex<Option<StdRng>>,
-    /// How often each machine was asked for the store.
-    store_calls: Mutex<HashMap<NodeName, u64>>,
+    /// How often each machine was asked for what.
+    calls: Mutex<HashMap<(NodeName, Purpose), u64>>,
     /// Questions for the store pass while they can read this.
     store_gate: tokio::sync::RwLock<()>,
 }
@@ -84,7 +84,17 @@ impl Mesh {
 
     /// How often a machine was asked for the store, whether it answered or not.
     pub fn store_calls(&self, to: &NodeName) -> u64 {
-        self.wires.store_calls.lock().get(to).copied().unwrap_or(0)
+        self.calls(to, Purpose::Store)
+    }
+
+    /// The same for anything.
+    pub fn calls(&self, to: &NodeName, purpose: Purpose) -> u64 {
+        self.wires
+            .calls
+            .lock()
+            .get(&(to.clone(), purpose))
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Holds up all questions for the store until the guard is dropped.
@@ -160,9 +170,7 @@ impl Transport for Wire {
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, TransportError> {
-        if purpose == Purpose::Store {
-            *self.wires.store_calls.lock().entry(to.clone()).or_default() += 1;
-        }
+        *self.wires.calls.lock().entry((to.clone(), purpose)).or_default() += 1;
         let service = self.service(to, purpose)?;
         let late = || TransportError::Deadline {
             node: to.clone(),
