@@ -14,6 +14,10 @@ use super::state::{ContainerRecord, Ending, Image, PodState, Role, Run};
 use super::status;
 use super::stop::{self, Step, Then};
 
+/// The kubelet replaces a container in one step and tells of it afterwards, so that clients count on a pod still being ready right after
+/// they have named another image. A replacement that takes longer than this is told as it goes.
+const QUIET_MS: u64 = 1_000;
+
 /// How long a postStart hook may take: Kubernetes names no bound, and a client needs one.
 const POST_START_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -197,6 +201,7 @@ pub(super) fn follow_images(state: &mut PodState, now: UnixMillis, effects: &mut
             let message = format!("Container {} definition changed, will be restarted", record.name);
             let grace_ms = state.grace_ms();
             stop::one(state, at, now, grace_ms, Then::Replace, message, effects);
+            state.quiet_until = now.plus_ms(QUIET_MS);
         }
     }
 }

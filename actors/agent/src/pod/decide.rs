@@ -231,7 +231,8 @@ fn advance(state: &mut PodState, now: UnixMillis, effects: &mut Vec<Effect>) {
         run(state, now, effects);
     }
     let is_undecided = giving_up::awaits_admission(state) || state.resize.awaits_node();
-    if !state.forgotten && !state.is_leaving && !is_history(state) && !is_undecided {
+    let is_quiet = now < state.quiet_until && state.termination.is_none();
+    if !state.forgotten && !state.is_leaving && !is_history(state) && !is_undecided && !is_quiet {
         write_status(state, now, effects);
     }
 }
@@ -333,6 +334,7 @@ fn set_timer(state: &mut PodState, now: UnixMillis, effects: &mut Vec<Effect>) {
         due.extend(state.certificates.due_at(&state.pod));
         due.extend(state.resize.due_at());
         due.extend(state.measure_at);
+        due.push(state.quiet_until);
         due.extend(state.devices.due_at());
         due.extend(state.publishing.due_at());
         let images = state.volume_images.iter();

@@ -335,6 +335,8 @@ pub struct PodState {
     pub eviction: Option<Eviction>,
     /// When the pod's use of the disk is measured; `None` while nothing of it is limited or a measurement is under way.
     pub measure_at: Option<UnixMillis>,
+    /// Until when no status is told, because a container is being replaced by one of another image.
+    pub quiet_until: UnixMillis,
     /// Whether the API object is gone.
     pub forgotten: bool,
     /// Its object is being removed, and nothing else is to be done about the pod until that is answered.
@@ -397,6 +399,7 @@ impl PodState {
             resize,
             termination: None,
             eviction,
+            quiet_until: UnixMillis(0),
             measure_at: limited.then_some(UnixMillis(0)),
             forgotten: false,
             is_leaving: false,

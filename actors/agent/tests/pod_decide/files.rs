@@ -64,6 +64,7 @@ fn another_image_starts_a_container_anew_whatever_its_policy_says() {
             .remove(0)
             .image
     };
+    let writes = world.writes;
     name_image(&mut world, "j");
     assert_eq!(
         (world.signals.as_slice(), image(&world).as_str()),
@@ -77,6 +78,9 @@ fn another_image_starts_a_container_anew_whatever_its_policy_says() {
     world.exit("c", 143);
     assert!(world.running("c"));
     assert_eq!((world.images.len(), image(&world).as_str()), (2, "j"));
+    assert_eq!(world.writes, writes, "the moment between the two was told");
+    world.pass(1_000);
+    assert_eq!(world.writes, writes + 1);
 
     let mut looping = World::new(one_container("Always"));
     looping.exit("c", 1);
