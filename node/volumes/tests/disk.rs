@@ -299,12 +299,12 @@ async fn a_directory_is_copied_when_nobody_writes_to_it_and_stays_until_then() {
     let machine = &disk.0;
     fs::create_dir_all(machine.path("volumes/disk/pvc-1/data")).unwrap();
     let original = machine.put(&key(), on_disk("1Gi", "Delete")).await;
-    let copy = machine.put(&Key::new("persistentvolumes", "", "pvc-2"), copy()).await;
     let node = machine.start().await;
     let first = node.publish(&pod("a"), &wants(&original)).await.unwrap();
     fs::write(first.path.join("row"), "1").unwrap();
     fs::set_permissions(&first.path, fs::Permissions::from_mode(0o750)).unwrap();
 
+    let copy = machine.put(&Key::new("persistentvolumes", "", "pvc-2"), copy()).await;
     let refused = node.publish(&pod("b"), &wants(&copy)).await.unwrap_err();
     assert!(
         matches!(&refused, VolumeError::Waiting(text) if text.contains("when no pod has it")),

@@ -294,9 +294,11 @@ impl Cluster {
         node.consensus.shutdown().await;
         let Node { consensus, client, .. } = node;
         client.set_consensus(None);
-        let weak = Arc::downgrade(&consensus);
         drop((consensus, client));
-        wait_for("the stopped node to let go of its files", || weak.strong_count() == 0).await;
+        // Another thread may be the last to hold it, and a process that another test is starting has its descriptors for a moment.
+        let lock = std::fs::File::open(self.directory.join(name(id).as_str()).join("LOCK")).unwrap();
+        wait_for("the stopped node to let go of its files", || lock.try_lock().is_ok()).await;
+        lock.unlock().unwrap();
     }
 
     pub fn names(&self) -> Vec<NodeName> {
