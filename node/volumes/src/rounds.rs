@@ -1,20 +1,22 @@
 //! What drivers' volumes need while pods have them. A driver's resizer gives a volume its size, and the node the file system; drivers that
 //! want it publish again, with fresh tokens and secrets. Nobody tells a node of it, as it may read only what its pods use: it looks from
-//! time to time, as the kubelet does.
+//! time to time, as the kubelet does, and asks then how the volumes are.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use protocol::Key;
+use protocol::runtime::PodIdentity;
 use protocol::volumes::node_disk::volume_key;
 use protocol::volumes::{Source, VolumeError, WantedVolume};
-use serde_json::Value;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
-use crate::Shared;
 use crate::csi::CsiVolume;
 use crate::records::Record;
 use crate::source::Way;
+use crate::{Shared, edits};
 
 /// How often is looked, which is as often as the kubelet looks at a pod.
 const EVERY: Duration = Duration::from_secs(60);
@@ -56,6 +58,9 @@ impl Shared {
         let (Way::Csi(volume), Some(published)) = (&record.way, &record.published) else {
             return true;
         };
+        if let Some(ailment) = self.csi.ailment(&record.pod.uid, volume).await {
+            self.warn(&record.pod, format!("Volume {name}: {ailment:.900}")).await;
+        }
         let again = self.publish_again(&name, &record, volume).await;
         if let Err(error) = &again {
             tracing::warn!(volume = volume.name, %error, "a volume was not published again; what it shows may be old");
@@ -70,6 +75,23 @@ impl Shared {
                 tracing::debug!(volume = volume.name, %error, "whether a volume has grown is looked at later");
                 false
             }
+        }
+    }
+
+    /// Tells of a volume that is not well in an Event of its pod: one for the same words, as long as it is kept.
+    async fn warn(&self, pod: &PodIdentity, message: String) {
+        let name = format!("{}.{}", pod.uid, hex::encode(&Sha256::digest(&message)[..8]));
+        let now = files::now().rfc3339();
+        let event = json!({
+            "metadata": {"name": name},
+            "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": pod.namespace, "name": pod.name, "uid": pod.uid},
+            "type": "Warning", "reason": "VolumeConditionAbnormal", "message": message,
+            "source": {"component": "kubelet", "host": self.settings.node_name},
+            "firstTimestamp": now, "lastTimestamp": now, "count": 1,
+        });
+        let key = Key::new("events", &*pod.namespace, name);
+        if let Err(error) = edits::create(self.store.as_ref(), &key, event).await {
+            tracing::warn!(pod = pod.name, told = message, %error, "a volume is not well, and no Event says so");
         }
     }
 

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use devices::CsiDrivers;
 use protocol::Key;
+use protocol::store::{ListRequest, ObjectStore};
 use protocol::volumes::{Source, VolumeError, Volumes};
 use serde_json::{Value, json};
 use volumes::NodeVolumes;
+use volumes::messages::Ability;
 
 use crate::driver::Driver;
 use crate::machine::{Machine, pod, until, wants};
@@ -264,4 +266,32 @@ async fn a_driver_that_wants_it_publishes_again_with_fresh_secrets() {
         .await;
     node.look_around().await;
     assert_eq!(driver.published.lock().unwrap().secrets["password"], "new");
+}
+
+#[tokio::test]
+async fn a_pod_is_told_once_when_its_volume_is_not_well() {
+    for (ability, words) in [
+        (Ability::Condition, "Volume v: one disk is left"),
+        (Ability::Health, "Volume v: Degraded: one disk is left"),
+    ] {
+        let machine = machine().await;
+        let driver = Driver::new(&machine.path(""));
+        driver.health.lock().unwrap().0 = ability;
+        let (_program, node) = (driver.serve(), machine.start().await);
+        join(&node, &driver).await;
+        node.publish(&pod("a"), &wants(&volume())).await.unwrap();
+        let told = async || {
+            node.look_around().await;
+            let events = machine.store.list(ListRequest::all("events")).await.unwrap().items;
+            Vec::from_iter(
+                events
+                    .iter()
+                    .map(|(_, event)| event.value().unwrap()["message"].clone()),
+            )
+        };
+        assert!(told().await.is_empty());
+        driver.health.lock().unwrap().1 = Some("one disk is left".to_owned());
+        assert_eq!([told().await, told().await], [[words], [words]]);
+        node.unpublish(&pod("a").uid).await.unwrap();
+    }
 }

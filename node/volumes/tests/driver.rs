@@ -13,8 +13,8 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 use volumes::messages::{
-    Ability, AskStats, Call, Capabilities, Capability, Expand, NodeInfo, Publish, Stage, Stats, Topology, Unpublish,
-    Unstage, Usage,
+    Ability, Ailment, AskStats, Call, Capabilities, Capability, Condition, Expand, Health, NodeInfo, Publish, Stage,
+    Stats, ToldCondition, ToldHealth, Topology, Unpublish, Unstage, Usage,
 };
 
 /// What a driver remembers, also when its program ends.
@@ -24,6 +24,8 @@ pub struct Driver {
     pub calls: Mutex<Vec<String>>,
     /// The last question of `NodePublishVolume`.
     pub published: Mutex<Publish>,
+    /// How it tells of health, and what is wrong.
+    pub health: Mutex<(Ability, Option<String>)>,
     /// The method that fails next.
     pub fails: Mutex<Option<&'static str>>,
     /// The method whose work is done, and that gets no answer any more: the driver dies.
@@ -39,6 +41,7 @@ impl Driver {
             data,
             calls: Mutex::default(),
             published: Mutex::default(),
+            health: Mutex::new((Ability::Condition, None)),
             fails: Mutex::default(),
             dies: Mutex::default(),
         })
@@ -69,7 +72,12 @@ impl Driver {
         let note = |id: &str| self.calls.lock().unwrap().push(format!("{name} {id}"));
         Ok(match name {
             "NodeGetCapabilities" => {
-                let abilities = [Ability::Stage, Ability::Stats, Ability::Expand];
+                let abilities = [
+                    Ability::Stage,
+                    Ability::Stats,
+                    Ability::Expand,
+                    self.health.lock().unwrap().0,
+                ];
                 let capability = |ability| Capability {
                     call: Some(Call {
                         ability: ability as i32,
@@ -126,7 +134,25 @@ impl Driver {
                 ));
                 framed(&Empty {})
             }
+            "NodeGetVolumeHealth" => {
+                let wrong = self.health.lock().unwrap().1.clone();
+                let ailments = Vec::from_iter(wrong.map(|message| Ailment {
+                    reason: "Degraded".to_owned(),
+                    message,
+                }));
+                framed(&ToldHealth {
+                    health: Some(Health { ailments }),
+                })
+            }
             "NodeGetVolumeStats" => {
+                if let Some(message) = self.health.lock().unwrap().1.clone() {
+                    return Ok(framed(&ToldCondition {
+                        condition: Some(Condition {
+                            is_abnormal: true,
+                            message,
+                        }),
+                    }));
+                }
                 AskStats::decode(question).unwrap();
                 let usage = |unit| Usage {
                     available: 6,

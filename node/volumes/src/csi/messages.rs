@@ -23,6 +23,10 @@ pub enum Ability {
     SingleNodeMultiWriter = 5,
     /// It gives the files to the pod's group itself.
     MountGroup = 6,
+    /// Tells how a volume is with its statistics, as up to CSI 1.12.
+    Condition = 4,
+    /// `NodeGetVolumeHealth`.
+    Health = 7,
 }
 
 /// The answer of `NodeGetCapabilities`.
@@ -227,7 +231,7 @@ pub struct Range {
     pub limit_bytes: i64,
 }
 
-/// `NodeGetVolumeStats`.
+/// `NodeGetVolumeStats`, and `NodeGetVolumeHealth`.
 #[derive(Clone, PartialEq, Message)]
 pub struct AskStats {
     /// The driver's name for it.
@@ -264,4 +268,50 @@ pub struct Usage {
     /// 1 for bytes, 2 for files.
     #[prost(int32, tag = "4")]
     pub unit: i32,
+}
+
+/// What the answer of `NodeGetVolumeStats` says beside the numbers.
+#[derive(Clone, PartialEq, Message)]
+pub struct ToldCondition {
+    /// How the volume is.
+    #[prost(message, optional, tag = "2")]
+    pub condition: Option<Condition>,
+}
+
+/// How a volume is.
+#[derive(Clone, PartialEq, Message)]
+pub struct Condition {
+    /// Whether something is wrong.
+    #[prost(bool, tag = "1")]
+    pub is_abnormal: bool,
+    /// What.
+    #[prost(string, tag = "2")]
+    pub message: String,
+}
+
+/// The answer of `NodeGetVolumeHealth`.
+#[derive(Clone, PartialEq, Message)]
+pub struct ToldHealth {
+    /// How the volume is.
+    #[prost(message, optional, tag = "1")]
+    pub health: Option<Health>,
+}
+
+/// All that is wrong with a volume.
+#[derive(Clone, PartialEq, Message)]
+pub struct Health {
+    /// None when it is well.
+    #[prost(message, repeated, tag = "2")]
+    pub ailments: Vec<Ailment>,
+}
+
+/// One thing that is wrong.
+#[derive(Clone, PartialEq, Message)]
+pub struct Ailment {
+    /// In a word.
+    #[prost(string, tag = "2")]
+    pub reason: String,
+    /// For people.
+    #[prost(string, tag = "3")]
+    pub message: String,
 }

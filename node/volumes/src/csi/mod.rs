@@ -299,11 +299,7 @@ impl Csi {
         if !driver.can(Ability::Stats) {
             return None;
         }
-        let question = AskStats {
-            volume_id: volume.handle.clone(),
-            path: volume.target_path(&self.kubelet_dir, pod).display().to_string(),
-            staging_path: String::new(),
-        };
+        let question = self.about(pod, volume);
         let stats: Stats = driver.call("NodeGetVolumeStats", &question).await.ok()?;
         let of = |unit: i32| {
             stats
@@ -323,6 +319,35 @@ impl Csi {
             inodes: count(files.total),
             inodes_used: count(files.used),
         })
+    }
+
+    fn about(&self, pod: &Uid, volume: &CsiVolume) -> AskStats {
+        AskStats {
+            volume_id: volume.handle.clone(),
+            path: volume.target_path(&self.kubelet_dir, pod).display().to_string(),
+            staging_path: String::new(),
+        }
+    }
+
+    /// What is wrong with a volume, where its driver can tell and does.
+    pub async fn ailment(&self, pod: &Uid, volume: &CsiVolume) -> Option<String> {
+        let (driver, question) = (self.drivers.get(&volume.driver).await.ok()?, self.about(pod, volume));
+        if driver.can(Ability::Health) {
+            let told: messages::ToldHealth = driver.call("NodeGetVolumeHealth", &question).await.ok()?;
+            let all = told
+                .health?
+                .ailments
+                .into_iter()
+                .map(|one| format!("{}: {}", one.reason, one.message));
+            return all.reduce(|first, next| format!("{first}; {next}"));
+        }
+        if !driver.can(Ability::Condition) {
+            return None;
+        }
+        let told: messages::ToldCondition = driver.call("NodeGetVolumeStats", &question).await.ok()?;
+        told.condition
+            .filter(|condition| condition.is_abnormal)
+            .map(|condition| condition.message)
     }
 
     /// Waits for nobody: an attacher has to attach the volume first, and says what came of it.
